@@ -41,8 +41,7 @@ impl Terminal {
         Terminal { bars, is_quiet: false, is_brief: false, tables: Arc::default() }
     }
 
-    /// Leaves the experiments' tables and the tasks' remaining times out, for a command that
-    /// prints its own findings and one estimate of its time.
+    /// Leaves the experiments' tables out, for a command that prints its own findings.
     pub fn brief(self) -> Terminal {
         Terminal { is_brief: true, ..self }
     }
@@ -86,12 +85,12 @@ impl Terminal {
         }
     }
 
-    /// Starts tracking the progress of a task with `total` steps.
+    /// Starts tracking the progress of a task with `total` steps. It shows no time left, because
+    /// steps differ too much in length.
     pub fn task(&self, total: u64, what: &str) -> Task {
         let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::hidden());
-        let left = if self.is_brief { "" } else { ", about {eta} left" };
-        let style = "{msg:36!} [{bar:30}] {pos}/{len}, {elapsed} gone".to_owned() + left;
-        let style = ProgressStyle::with_template(&style).expect("the template is a constant");
+        let style = "{msg:36!} [{bar:30}] {pos}/{len}, {elapsed} gone";
+        let style = ProgressStyle::with_template(style).expect("the template is a constant");
         bar.set_style(style.progress_chars("=> "));
         bar.set_message(what.to_owned());
         let last_line = Cell::new(Instant::now());
@@ -133,11 +132,7 @@ impl Task {
         let done = self.bar.position();
         let total = self.bar.length().unwrap_or_default();
         let what = self.bar.message();
-        let mut line = format!("  {what}: {done} of {total}");
-        if !self.terminal.is_brief {
-            line += &format!(", about {} s left", self.bar.eta().as_secs());
-        }
-        self.terminal.tell(&line);
+        self.terminal.tell(&format!("  {what}: {done} of {total}"));
     }
 }
 

@@ -51,6 +51,9 @@ struct Options {
     /// The loads whose records are reopened and read [default: those of --load]
     #[arg(long, value_delimiter = ',', value_parser = LOADS.map(|load| load.name))]
     read: Vec<String>,
+    /// Only append
+    #[arg(long, conflicts_with = "read")]
+    no_reads: bool,
 }
 
 fn main() -> Result<(), AnyError> {
@@ -84,7 +87,7 @@ fn main() -> Result<(), AnyError> {
             if is_named(load, &options.load) {
                 measurements.extend(appenders);
             }
-            if is_named(load, read_loads) {
+            if is_named(load, read_loads) && !options.no_reads {
                 measurements.extend(readers);
             }
             if measurements.is_empty() {

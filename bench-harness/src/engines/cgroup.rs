@@ -1,10 +1,16 @@
 //! Memory cgroups (version 1 or 2) for servers, created below the harness's own cgroup.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::failure::{DoingTo, ExperimentError};
+
+/// The advice for a user who may make no cgroup.
+pub const REMEDY: &str =
+    "run the harness under `systemd-run --user --scope -p Delegate=yes`, or as root";
 
 const MOUNT: &str = "/sys/fs/cgroup";
 /// A killed server's last threads keep its cgroup busy for a moment.
@@ -76,9 +82,13 @@ impl Drop for Parent {
 }
 
 impl Cgroup {
-    /// A process joins by writing its id to this file.
-    pub fn processes(&self) -> PathBuf {
-        self.folder.join("cgroup.procs")
+    /// Returns a command that joins the cgroup before it executes `program`. The program therefore
+    /// sees the memory limit, and all its memory is charged to the cgroup.
+    pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]);
+        command.arg(self.folder.join("cgroup.procs")).arg(program);
+        command
     }
 
     /// Returns the memory that is charged to the cgroup now, including page cache.

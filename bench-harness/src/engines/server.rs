@@ -19,6 +19,7 @@ use uringlog::client::{Client, ClientOptions};
 use uringlog::ring::affinity::allowed_cores;
 
 use self::tls::{Certificate, TlsListener};
+use super::cgroup::Cgroup;
 use crate::cell::{Context, Endings, EngineName, Mode};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::parameters::Scale;
@@ -32,6 +33,10 @@ pub const FLOOR: &str = "floor";
 pub const KAFKA_NO_SYNC: &str = "kafka-no-sync";
 /// The name of uringlog in page-cache mode, where it stands beside that Kafka.
 pub const URING_NO_SYNC: &str = "uring-no-sync";
+/// The name of a uringlog that loads all old records into the page cache, and splices them.
+pub const URING_SPLICE: &str = "uring-splice";
+/// The name of one that copies them from the page cache instead.
+pub const URING_COPY: &str = "uring-copy";
 
 const ANY_PORT: &str = "127.0.0.1:0";
 /// The script's path within the project.
@@ -49,7 +54,7 @@ pub struct Server {
     /// Host and port of its first listener.
     pub address: String,
     /// Host and port of its listener with TLS, if it was started with a certificate.
-    pub tls_address: Option<String>,
+    tls_address: Option<String>,
     /// Holds a directory for each partition, `TOPIC-NUMBER`.
     pub data: PathBuf,
     /// The file that receives the server's messages.
@@ -62,23 +67,21 @@ pub struct Server {
 
 /// What a server is started with besides its settings.
 #[derive(Default)]
-pub struct Surroundings {
-    /// The `cgroup.procs` of a cgroup to join.
-    pub cgroup: Option<PathBuf>,
+pub struct Surroundings<'a> {
+    /// A cgroup to join.
+    pub cgroup: Option<&'a Cgroup>,
     /// Options of Kafka's JVM, in the place of its heap size.
     pub java: Option<String>,
     /// With a certificate the server gets a second listener, which speaks TLS.
     pub certificate: Option<Certificate>,
 }
 
-impl Surroundings {
-    /// Returns a command that joins the cgroup before it executes `program`. The program therefore
-    /// sees the memory limit, and all its memory is charged to the cgroup.
+impl Surroundings<'_> {
     fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let Some(cgroup) = &self.cgroup else { return Command::new(program) };
-        let mut command = Command::new("sh");
-        command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]).arg(cgroup).arg(program);
-        command
+        match self.cgroup {
+            Some(cgroup) => cgroup.command(program),
+            None => Command::new(program),
+        }
     }
 }
 
@@ -195,6 +198,11 @@ impl Server {
             }
             EngineName::Uring | EngineName::PlainFile => start_uringlog(&place, address, settings),
         }
+    }
+
+    /// Returns the address for a client, which speaks TLS if it has a certificate to trust.
+    pub fn address_for(&self, certificate: Option<&Certificate>) -> &str {
+        certificate.and(self.tls_address.as_ref()).unwrap_or(&self.address)
     }
 
     /// Connects a new client to the server.
@@ -358,7 +366,7 @@ struct Place<'a> {
     /// The file that receives the server's messages.
     log: PathBuf,
     endings: &'a Endings,
-    surroundings: &'a Surroundings,
+    surroundings: &'a Surroundings<'a>,
     tls: Option<TlsListener<'a>>,
 }
 

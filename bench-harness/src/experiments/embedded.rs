@@ -1,12 +1,16 @@
 //! How does the library compare with other logs that a Rust program can embed?
 //!
 //! The program `bench-embedded` measures, so that the harness links none of those logs. This
-//! experiment runs it and records its figures, with each of its rounds as a `turn`.
+//! experiment runs it and records its figures, with each of its rounds as a `turn`. The appends
+//! run a second time, with the parameter `beside`, while all cores are busy.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use uringlog::ring::affinity::allowed_cores;
+
+use super::busy_cores::{self, BusyCores};
 use crate::cell::{Context, Experiment, Mode};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::parameters::{Parameter, Scaled, number, same, scaled};
@@ -21,7 +25,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 40, normal: 200, full: 600 },
+    seconds: Scaled { quick: 70, normal: 370, full: 1100 },
     run,
 };
 
@@ -41,10 +45,40 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let remedy = "it needs `cargo build --release -p bench-embedded --features peers`";
         return Err(ExperimentError::Skipped(remedy.to_owned()));
     };
+    measure(context, recorder, Command::new(&program), &context.folder.join("idle"))?;
+
+    recorder.vary("beside", "busy cores");
+    let mut appending = Command::new(&program);
+    appending.arg("--no-reads");
+    let busy_cores = BusyCores::start(&allowed_cores())?;
+    measure(context, recorder, appending, &context.folder.join("busy"))?;
+    drop(busy_cores);
+
+    recorder.note(&format!(
+        "Each writer waits until its own append is durable. It is a thread, or a task on tokio's \
+         multi-thread runtime. The contenders alternate, in {} rounds of {} s. okaywal keeps \
+         nothing of these appends. The CPU time is that of the whole process.",
+        context.parameters.number("turns"),
+        context.parameters.number("turn_seconds"),
+    ));
+    recorder.note(busy_cores::METHOD);
+    recorder.note(
+        "A second set of records is reopened and read by one reader. All files are in the page \
+         cache, except for the cold figures.",
+    );
+    Ok(())
+}
+
+/// Runs `bench-embedded` in `folder`, and records its figures.
+fn measure(
+    context: &Context,
+    recorder: &mut Recorder,
+    mut command: Command,
+    folder: &Path,
+) -> Result<(), ExperimentError> {
     let turns = context.parameters.number("turns");
     let seconds = context.parameters.number("turn_seconds");
-    let mut command = Command::new(program);
-    command.arg("--out").arg(&context.folder);
+    command.arg("--out").arg(folder);
     command.arg(format!("--rounds={turns}")).arg(format!("--seconds={seconds}"));
     let status = command.stdout(Stdio::null()).status().doing("start bench-embedded")?;
     context.check()?;
@@ -52,7 +86,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         return Err(ExperimentError::Wrong(format!("bench-embedded has failed: {status}")));
     }
 
-    let path = context.folder.join(RESULTS_FILE);
+    let path = folder.join(RESULTS_FILE);
     let text = fs::read_to_string(&path).doing_to("read", &path)?;
     let figures: Vec<Figure> = serde_json::from_str(&text).doing_to("parse", &path)?;
     for figure in figures {
@@ -65,11 +99,5 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let unit = named.unwrap_or(unit::RECORDS_PER_SECOND);
         recorder.figure(&figure.figure, figure.value, unit);
     }
-    recorder.note(&format!(
-        "Each writer is a thread that waits until its own append is durable. The contenders \
-         alternate, in {turns} rounds of {seconds} s. okaywal keeps nothing of these appends. A \
-         second set of records is then reopened and read by one reader. All files are in the page \
-         cache, except for the cold figures."
-    ));
     Ok(())
 }

@@ -37,6 +37,7 @@ mod rate_figures;
 pub mod reads;
 pub mod scale;
 mod series;
+pub mod setup;
 pub(super) mod steady;
 mod system_calls;
 mod work;
@@ -46,7 +47,7 @@ use std::time::{Duration, Instant};
 use super::warm;
 use crate::cell::rounds::{self, order};
 use crate::cell::{Context, EngineName, Experiment, Mode};
-use crate::engines::cgroup::{Cgroup, Parent};
+use crate::engines::cgroup::{self, Cgroup, Parent};
 use crate::engines::librdkafka::Librdkafka;
 use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
@@ -182,10 +183,7 @@ fn cgroups(
         )),
         Err(why) => {
             recorder.note("The servers' memory was not capped: the harness could make no cgroup.");
-            context.tell(&format!(
-                "loads: memory is not capped: {why}; run the harness under `systemd-run --user \
-                 --scope -p Delegate=yes`, or as root"
-            ));
+            context.tell(&format!("loads: memory is not capped: {why}; {}", cgroup::REMEDY));
         }
     }
     cgroups.unwrap_or_default()

@@ -2,6 +2,7 @@
 
 mod appends;
 pub mod batch_on_disk;
+mod busy_cores;
 pub mod cluster;
 pub mod costs;
 mod device;

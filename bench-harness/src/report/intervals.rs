@@ -41,7 +41,14 @@ pub struct Group {
 pub struct RatioLine {
     pub label: String,
     /// There is one entry for each column.
-    pub marks: Vec<Option<Mark>>,
+    pub marks: Vec<Result<Mark, Gap>>,
+}
+
+/// The reason for which a line has no mark in a column.
+#[derive(Clone, Copy)]
+pub enum Gap {
+    NoVerdict,
+    NotMeasured,
 }
 
 #[derive(Clone, Copy)]
@@ -195,9 +202,11 @@ impl RatioChart {
         for group in &self.groups {
             y += ROW_HEIGHT;
             for line in &group.lines {
+                let middle = (ruler.at(1.0) + 5.0, y);
                 match line.marks[column] {
-                    Some(mark) => ruler.draw_mark(svg, mark, y),
-                    None => svg.text("faint", (ruler.at(1.0) + 5.0, y), "no verdict"),
+                    Ok(mark) => ruler.draw_mark(svg, mark, y),
+                    Err(Gap::NoVerdict) => svg.text("faint", middle, "no verdict"),
+                    Err(Gap::NotMeasured) => svg.text("faint", middle, "not measured"),
                 }
                 y += ROW_HEIGHT;
             }

@@ -25,9 +25,13 @@ use crate::terminal::{Terminal, print_result};
 const WORK: &str = "run-figures";
 /// The experiments that follow the comparison of the ring with plain files.
 const FURTHER_EXPERIMENTS: [&str; 3] = ["growth", "costs", "restart"];
-/// The experiments of the appendix that count their rounds by the parameter `turns`, and their
-/// usual numbers of rounds. One stall decides the p99 of a turn of three brokers, so they get more.
-const APPENDIX_TURNS: [(&str, u32); 2] = [("growth", APPENDIX_ROUNDS), ("cluster", 5)];
+/// The rounds of the further experiments whose results are in the main tables. Three brokers get as
+/// many, because one stall decides the p99 of a turn.
+const FURTHER_ROUNDS: u32 = 5;
+/// The further experiments that count their rounds by the parameter `turns`, and their usual
+/// numbers of rounds.
+const FURTHER_TURNS: [(&str, u32); 3] =
+    [("growth", APPENDIX_ROUNDS), ("cluster", FURTHER_ROUNDS), ("embedded", FURTHER_ROUNDS)];
 const STARTUP_ONLY: &str = "restart.part=startup";
 /// These sizes let the whole run end within two hours on two cores.
 const SETTINGS_UNLESS_QUICK: [&str; 10] = [
@@ -160,7 +164,6 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
         set = size.settings(Duration::ZERO);
         if registry::embedded_program().is_some() {
             names.push("embedded".to_owned());
-            set.push(setting(&format!("embedded.turns={}", size.main_rounds())));
         }
         set.push(setting(STARTUP_ONLY));
         if !size.quick {
@@ -175,7 +178,7 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
         names.push("cluster".to_owned());
         set.extend((!size.quick).then(|| setting(CLUSTER_UNLESS_QUICK)));
     }
-    for (name, usual) in APPENDIX_TURNS {
+    for (name, usual) in FURTHER_TURNS {
         if names.iter().any(|chosen| chosen == name) {
             let turns = size.rounds.unwrap_or(usual.min(size.main_rounds()));
             set.push(setting(&format!("{name}.turns={turns}")));
@@ -195,6 +198,7 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
         resume: options.resume,
         seed: 1,
         set,
+        is_resized: !options.set.is_empty(),
         destination: Destination::Folder,
     })
 }
@@ -246,11 +250,12 @@ fn narrow_further(mut choice: Choice, size: Size) -> Choice {
     match name {
         // The main tables have the start-up times and the idle memory of these two.
         "restart" | "costs" => {
+            choice.rounds = choice.rounds.min(size.rounds.unwrap_or(FURTHER_ROUNDS));
             choice.appendix = Appendix::Rounds(APPENDIX_ROUNDS);
             // Only a part of them runs, so their own estimates would be too high.
             choice.seconds = (!size.quick).then_some(20);
         }
-        "loads" => choice.rounds = choice.rounds.min(size.rounds.unwrap_or(5)),
+        "loads" => choice.rounds = choice.rounds.min(size.rounds.unwrap_or(FURTHER_ROUNDS)),
         _ => choice.rounds = 1,
     }
     choice

@@ -208,6 +208,7 @@ fn run_options(options: &Options, place: Where, data: &Path, sync_ns: u64) -> su
         resume: false,
         seed: 1,
         set,
+        is_resized: false,
         destination: Destination::SingleFile,
     }
 }

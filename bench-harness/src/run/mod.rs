@@ -50,6 +50,7 @@ struct Run {
 /// # Errors
 /// Fails before the run for bad options, and at its end if a cell failed or it was interrupted.
 pub fn run(options: Options) -> Result<(), ExperimentError> {
+    let options = Options { is_resized: !options.set.is_empty(), ..options };
     run_narrowed(options, &|choice| choice, Interrupt::listen()?)
 }
 
@@ -172,7 +173,7 @@ impl Run {
             if self.interrupt.is_set() {
                 break;
             }
-            self.run_cell(cell, cell.place(&labels), &cells[number + 1..])?;
+            self.run_cell(cell, cell.place(&labels), cells.len() - number - 1)?;
             self.calibrate("between", cell.file_system);
             bar.advance(percent_after(number + 1) - percent_after(number));
         }
@@ -192,6 +193,9 @@ impl Run {
         let folder = self.output.folder().display();
         let count = cells.len();
         let message = match self.options.destination {
+            Destination::Folder if self.options.is_resized => {
+                format!("cells to run: {count}; raw data and report in {folder}")
+            }
             Destination::Folder => {
                 format!("cells to run: {count}, {time}; raw data and report in {folder}")
             }
@@ -232,7 +236,7 @@ impl Run {
         &mut self,
         cell: &Cell,
         place: Place,
-        remaining: &[&Cell],
+        cells_left: usize,
     ) -> Result<(), ExperimentError> {
         let parameters =
             Parameters::new(cell.experiment.declared(), self.options.scale(), &self.options.set)?;
@@ -260,13 +264,7 @@ impl Run {
         let seconds = started.elapsed().as_secs_f64();
         let why = reason.as_ref().map_or(String::new(), |why| format!(": {why}"));
         let shown = place.shown();
-        let left = match self.options.destination {
-            Destination::Folder | Destination::Command => {
-                about(estimate(remaining, self.options.scale()))
-            }
-            Destination::SingleFile => remaining.len().to_string(),
-        };
-        self.terminal.tell(&format!("{shown}: {state} in {seconds:.1} s{why} ({left} left)"));
+        self.terminal.tell(&format!("{shown}: {state} in {seconds:.1} s{why} ({cells_left} left)"));
         self.state.cells.push(CellState { place, state: state.to_owned(), reason, seconds, lines });
         self.output.write_figures(&self.figures)?;
         self.output.write_state(&self.state)

@@ -50,6 +50,9 @@ pub struct Options {
     /// EXPERIMENT.KEY=VALUE; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<Setting>,
+    /// Whether the user has changed parameters, so that the experiments' usual times say nothing.
+    #[arg(skip)]
+    pub is_resized: bool,
     /// The fate of the results.
     #[arg(skip)]
     pub destination: Destination,

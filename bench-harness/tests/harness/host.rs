@@ -70,6 +70,9 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
     for part in [
         "Contents: ",
         "a producer beside lagging consumers, p50",
+        "a producer beside busy cores, p50",
+        "a replay with TLS, CPU with clients",
+        ">page cache and splice",
         ">the device's limit",
         ">direct plain files",
         ">buffered plain files",

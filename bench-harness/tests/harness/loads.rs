@@ -445,7 +445,9 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
     assert_eq!(of("cold", "consumed_batches"), [125.0; 2]);
     assert_eq!(of("restarted", "consumed_batches"), [125.0; 2]);
     // Twelve partitions each have a share of the 491 batches of 4 kB in a segment of 2 MB.
-    assert_eq!(of("replay", "consumed_batches"), [12.0 * 40.0; 2]);
+    // Further servers read through the page cache: two without TLS, and one with it.
+    assert_eq!(of("replay", "consumed_batches"), [12.0 * 40.0; 4]);
+    assert_eq!(of("replay-tls", "consumed_batches"), [12.0 * 40.0; 3]);
     // A turn at the tail lasts 105 ms with its lead-in.
     assert_eq!(of("fanout", "consumed_batches"), [3.0 * 53.0; 2]);
     assert_eq!(of("wide", "consumed_batches"), [20.0 * 42.0; 2]);
@@ -454,6 +456,21 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
     timed.retain(|ns| 0.0 < *ns);
     assert_eq!(timed.len(), 4);
     assert!(whole_report(&out).contains("producer to a consumer of many partitions, p50"));
+}
+
+#[test]
+fn every_turn_of_a_replay_has_a_new_server_with_a_full_page_cache() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let set = ["load=replay", "replay_segment_bytes=8000000", "turns=2"];
+    let text = succeed(&out, &["reads", "--quick", "--engines", "plain-direct"], &set);
+    if text.contains("a replay has free memory") {
+        assert!(whole_report(&out).contains("no memory limit could be set"));
+        return crate::skip::skip("a full page cache needs a memory cgroup");
+    }
+    let shares = numbers(&out, "memory_used_share", &[]);
+    assert!(shares.len() == 2 && shares.iter().all(|share| 0.9 < *share), "{shares:?}");
+    assert_eq!(numbers(&out, "total_cpu_per_gb", &[]).len(), 2);
 }
 
 #[test]
@@ -474,13 +491,16 @@ fn catch_up_measures_the_producer_and_the_consumers_alone_and_together() {
     let of = |load: &str, figure| numbers(&out, figure, &[("load", Value::from(load))]);
     let positive = |load, figure| of(load, figure).iter().filter(|value| 0.0 < **value).count();
     assert_eq!(of("producer", "produce_count"), [20.0; 2]);
+    assert_eq!(of("busy", "produce_count"), [20.0; 2]);
     assert_eq!(of("both", "produce_count"), [40.0; 2]);
     assert!(of("consumers", "produce_count").is_empty());
     assert_eq!(positive("consumers", "throughput"), 2);
     assert_eq!(positive("both", "throughput"), 2);
     assert!(of("producer", "throughput").is_empty());
     let report = whole_report(&out);
-    assert!(report.contains("| a lone producer, p50 |"), "{report}");
+    for row in ["| a lone producer, p50 |", "| a producer beside busy cores, p50 |"] {
+        assert!(report.contains(row), "{report}");
+    }
 
     // The kernel gives the major number 0 to a file system without a block device.
     let device = rustix::fs::stat(&out).expect("the run has made it").st_dev;

@@ -139,13 +139,14 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
         "## Segment rolling: an append that rolls takes ",
         "## The sparse index: with batches of 1 kB it takes 0.16 % of a segment's size",
         "## Retention: only whole segments are deleted, so this log keeps 1.5 times",
-        "| kept under a limit of 2.1 MB | 3.1",
         "`append_before_pass.*.hlog` in [retention](<retention>)",
         "Few rounds",
     ] {
         assert!(page.contains(part), "{part} is not in {page}");
     }
     assert_eq!(page.matches("](pictures/").count(), 7, "{page}");
+    let appendix = fs::read_to_string(out.join("figures.md")).expect("an appendix");
+    assert!(appendix.contains("| kept under a limit of 2.1 MB | 3.1"), "{appendix}");
 }
 
 #[test]

@@ -103,20 +103,22 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
     for (factor, answer, counts, cell) in [
         (
             2.0,
-            "io_uring is better",
-            "**better in 6 and worse in 0** of 6",
+            "**io_uring beats ordinary system calls at small writes from many producers and large \
+             writes**. Its largest gain is 2×, in the ",
+            "**better in 5 and worse in 0** of 5",
             "better: **2×** (2 to 2)",
         ),
         (
             0.5,
-            "io_uring is worse",
-            "**better in 0 and worse in 6** of 6",
+            "; it loses at small writes from many producers and large writes. Its largest loss is 2×",
+            "**better in 0 and worse in 5** of 5",
             "worse: **0.5×** (0.5 to 0.5)",
         ),
         (
             1.05,
-            "Most comparisons show no clear difference",
-            "no row of the chart. It is level in the throughput of 4 kB batches and 1 MB batches,",
+            "**io_uring is nowhere simply better than ordinary system calls**; it makes no clear \
+             difference to small writes from many producers and large writes. The opponent",
+            "(5 level, 0 undecided).\n",
             "level: 1.05× (1.05 to 1.05)",
         ),
     ] {
@@ -147,8 +149,8 @@ fn the_chart_puts_gains_right_and_losses_equally_far_left_for_rates_and_costs() 
     let middle = positions(&gains, "thin faint")[0];
     let distance = positions(&gains, "line c0 bold")[0] - middle;
     assert!(0 < distance);
-    assert_eq!(positions(&gains, "line c0 bold"), [middle + distance; 5]);
-    assert_eq!(positions(&losses, "line c1 bold"), [middle - distance; 5]);
+    assert_eq!(positions(&gains, "line c0 bold"), [middle + distance; 4]);
+    assert_eq!(positions(&losses, "line c1 bold"), [middle - distance; 4]);
 }
 
 #[test]
@@ -160,7 +162,7 @@ fn the_opponent_is_fixed_and_a_better_configuration_is_named() {
     });
     let parts = [
         "configuration: direct plain files, which is what runs where io_uring is refused.",
-        "**better in 6 and worse in 0**",
+        "**better in 5 and worse in 0**",
         "buffered plain files are clearly better than io_uring in *4 kB batches, throughput* (2× \
          in 5 rounds).",
         "| measurement | uringlog | direct plain files | buffered plain files |",
@@ -196,7 +198,7 @@ fn a_turn_with_a_busy_generator_gives_no_verdict_on_throughput() {
     let parts = [
         "| 4 kB batches, throughput | no verdict: busy generator |",
         "too busy for a verdict in *4 kB batches, throughput*.",
-        "**better in 5 and worse in 0** of 5",
+        "**better in 4 and worse in 0** of 4",
         of_cpu,
     ];
     check(&with_busy_rounds(3), &parts);
@@ -264,14 +266,11 @@ fn checks_of_behaviour_share_one_table_that_shows_failures() {
 fn rounds_that_scatter_or_are_too_few_leave_it_undecided() {
     let mut scattered = ring_against_plain_files(1.0);
     scale(&mut scattered, 2.0, |figure| figure["engine"] == "uring" && figure["round"] == 4);
-    let parts = ["(0 level, 6 undecided)", "throughput | undecided: 1× to 2× |"];
+    let parts = ["(0 level, 5 undecided)", "throughput | undecided: 1× to 2× |"];
     check(&scattered, &parts);
 
     let two = figures(2, &[("uring", 2.0), ("plain-pool", 1.0)]);
-    check(
-        &two,
-        &["Few rounds", "Most comparisons need more rounds", "undecided: 2×, may be noise"],
-    );
+    check(&two, &["Few rounds", "The comparisons need more rounds", "undecided: 2×, may be noise"]);
 }
 
 #[test]
@@ -279,19 +278,24 @@ fn the_first_chart_has_fixed_rows_and_the_counts_have_those_of_the_tables() {
     let mut all = ring_against_plain_files(2.0);
     // The tables have this row, and the chart lacks it.
     scale(&mut all, 0.125, |figure| {
-        let is_tail = figure["parameters"]["load"] == "tail";
-        figure["engine"] == "uring" && figure["figure"] == "throughput" && is_tail
+        let is_large = figure["parameters"]["load"] == "large";
+        figure["engine"] == "uring" && figure["figure"] == "throughput" && is_large
     });
 
-    let page = check(&all, &["**better in 5 and worse in 1** of 6"]);
+    let parts =
+        ["**better in 4 and worse in 1** of 5", "worse in *1 MB batches, throughput* (4×)."];
+    let page = check(&all, &parts);
     let blocks = Vec::from_iter(page.split("\n\n"));
-    assert!(blocks[1].contains("It loses in no row of the chart."), "{page}");
-    assert!(blocks[1].contains("io_uring is more often better."), "{page}");
+    let answer = "**io_uring beats ordinary system calls at small writes from many producers**; it \
+        both gains and loses at large writes.";
+    assert!(blocks[1].starts_with(answer), "{page}");
+    let loss = "Its largest loss is 4×, in the throughput of 1 MB batches on the xfs disk.";
+    assert!(blocks[1].contains(loss), "{page}");
     assert!(blocks[2].ends_with("](pictures/ring.svg)"), "{page}");
     assert!(blocks[6].starts_with("Contents: [Throughput](#throughput)"), "{page}");
     let chart = picture(&all, "ring");
-    assert!(chart.contains(">5 better, 1 worse, of 6<"), "{chart}");
-    assert!(!chart.contains("and a consumer"), "{chart}");
+    assert!(chart.contains(">4 better, 1 worse, of 5<"), "{chart}");
+    assert!(!chart.contains("1 MB batches, throughput"), "{chart}");
 }
 
 #[test]
@@ -311,6 +315,74 @@ fn device_limit(figure: &str, bytes_per_second: f64) -> Value {
     json!({"experiment": "device-limit", "engine": "none", "tier": "device", "round": 0,
         "file_system": "xfs", "figure": figure, "unit": "bytes/s", "better": "higher",
         "parameters": {}, "value": bytes_per_second})
+}
+
+#[test]
+fn a_throughput_that_the_device_sets_for_all_leaves_the_main_table() {
+    let row = "| 4 kB batches, throughput | 100 MB/s | 100 MB/s |";
+    let named = "Every server reaches the device's limit in *4 kB batches, throughput*; *1 MB";
+    for (opponent, rows_left, counts) in [(0.95, 0, "** of 3 "), (0.8, 1, "** of 5 ")] {
+        let mut all = figures(5, &[("uring", 1.0), ("plain-direct", opponent)]);
+        all.push(device_limit("write_limit", 1e8));
+        let run = folder();
+        record(run.path(), &all, "", json!([]));
+        let page = page(run.path());
+        assert_eq!(page.matches(row).count(), rows_left, "{page}");
+        assert_eq!(page.contains(named), rows_left == 0, "{page}");
+        assert!(page.contains(counts), "{page}");
+        assert!(fs::read_to_string(run.path().join("figures.md")).expect("it").contains(row));
+    }
+}
+
+/// Returns five rounds of a figure, which has the same value in each.
+fn steady(
+    experiment: &str,
+    engine: &str,
+    parameters: &Value,
+    name: &str,
+    value: f64,
+) -> Vec<Value> {
+    let (unit, better) = match name {
+        "throughput" => ("bytes/s", "higher"),
+        "append_rate" => ("records/s", "higher"),
+        _ => ("s", "lower"),
+    };
+    let figure = |round| {
+        json!({"experiment": experiment, "engine": engine, "tier": "device", "round": round,
+            "file_system": "xfs", "figure": name, "unit": unit, "better": better,
+            "parameters": parameters, "value": value})
+    };
+    (0..5).map(figure).collect()
+}
+
+#[test]
+fn the_page_tells_what_splice_and_direct_reads_gain_and_whether_the_cache_was_full() {
+    let replay = json!({"load": "replay"});
+    let mut all = Vec::new();
+    for (engine, speed) in [("uring", 3e9), ("uring-splice", 1e9), ("uring-copy", 5e8)] {
+        all.extend(steady("reads", engine, &replay, "throughput", speed));
+    }
+    let gains = "throughput | better: **3×** (3 to 3) | better: **6×** (6 to 6) | better: **2×**";
+    check(&all, &[gains, "> **The replays had free memory,**"]);
+    all.extend(steady("reads", "uring", &replay, "memory_used_share", 1.0));
+    assert!(!check(&all, &["its page cache is full"]).contains("free memory"));
+}
+
+#[test]
+fn the_library_has_tasks_beside_threads_and_rows_for_cpu_and_busy_cores() {
+    let idle = json!({"writers": 1, "logs": 1, "record_size": 200});
+    let mut busy = idle.clone();
+    busy["beside"] = "busy cores".into();
+    let mut all = Vec::new();
+    for (engine, factor) in [("uringlog", 1.0), ("uringlog-tasks", 2.0)] {
+        all.extend(steady("embedded", engine, &idle, "append_rate", 400.0 * factor));
+        all.extend(steady("embedded", engine, &idle, "append_cpu", 1e-5 * factor));
+        all.extend(steady("embedded", engine, &busy, "append_rate", 100.0 * factor));
+    }
+    let rows = "| appends of 200 B, 1 writer, 1 log | 400/s | 800/s |\n\
+                | CPU for an append of 200 B, 1 writer, 1 log | 10 us | 20 us |\n\
+                | beside busy cores, appends of 200 B, 1 writer, 1 log | 100/s | 200/s |\n";
+    check(&all, &["| uringlog | uringlog, async tasks |", rows]);
 }
 
 #[test]
@@ -387,12 +459,9 @@ fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model()
     put(&path, machine.to_string());
 
     let of_image = page(run.path());
-    assert!(of_image.contains("**The result is mixed.**"), "{of_image}");
-    let losses = "On the image loop device, it loses by up to 2× in the throughput of 4 kB batches \
-        and 1 MB batches, in the CPU time for 4 kB batches and 1 MB batches, and in the tail \
-        latency of 4 kB batches.";
-    assert!(of_image.contains(losses), "{of_image}");
-    assert!(of_image.contains("the xfs disk, io_uring is **better in 6"), "{of_image}");
+    assert!(of_image.contains("; it both gains and loses at small writes"), "{of_image}");
+    assert!(of_image.contains(" on the image loop device. The opponent"), "{of_image}");
+    assert!(of_image.contains("the xfs disk, io_uring is **better in 5"), "{of_image}");
     assert!(of_image.contains("the image loop device, io_uring is **better in 0"), "{of_image}");
     assert!(of_image.contains("(ext4 with a journal). It is a loop device"), "{of_image}");
 

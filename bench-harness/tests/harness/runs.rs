@@ -33,6 +33,17 @@ fn the_self_test_finds_the_delay() {
     assert_eq!(files(&out, ".svg").len(), 1);
 }
 
+#[test]
+fn a_time_is_estimated_once_and_only_for_the_usual_sizes() {
+    for (set, estimates) in [(&[][..], 1), (&["--set", "turns=2"], 0)] {
+        let folder = folder();
+        let (_, output) = run(folder.path(), &[&["device-limit", "--quick"], set].concat());
+        let progress = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{progress}");
+        assert_eq!(progress.matches("about ").count(), estimates, "{progress}");
+    }
+}
+
 /// CI relies on these tests: only `scripts/test full` runs `all`.
 #[test]
 fn every_experiment_is_run_by_a_test() {

@@ -1,8 +1,11 @@
 //! Gives the entrants of a comparison their turns, round after round.
 
+use itertools::Itertools;
+
 use super::steady::{Entrant, Turn};
 use crate::cell::rounds::order;
-use crate::cell::{Appendix, Context};
+use crate::cell::{Appendix, Context, EngineName};
+use crate::engines::server::{KAFKA_NO_SYNC, URING_COPY, URING_SPLICE};
 use crate::experiments::device::Traffic;
 use crate::failure::ExperimentError;
 use crate::parameters::Scale;
@@ -21,6 +24,15 @@ impl Rounds {
     pub fn of_main_load(context: &Context, parameter: &str) -> Rounds {
         let count = context.parameters.small(parameter).unsigned_abs();
         Rounds { count, appendix: context.appendix }
+    }
+
+    /// Like [`Rounds::of_main_load`], for a load that a second disk would add nothing to.
+    pub fn on_first_disk(context: &Context, parameter: &str) -> Rounds {
+        if context.appendix.is_measured() {
+            Rounds::of_main_load(context, parameter)
+        } else {
+            Rounds::alike(0)
+        }
     }
 
     /// Like [`Rounds::of_main_load`], for a load that only the appendix shows.
@@ -88,19 +100,39 @@ pub fn alternate(
     rounds: Rounds,
     mut take_turn: impl FnMut(&Entrant<'_>, &mut Recorder) -> Result<(), ExperimentError>,
 ) -> Result<(), ExperimentError> {
+    let names = Vec::from_iter(entrants.iter().map(|entrant| entrant.name));
+    by_name(context, recorder, load, &names, rounds, |at, recorder| {
+        take_turn(&entrants[at], recorder)
+    })
+}
+
+/// Like [`alternate`], for servers that need not be running. `take_turn` gets an index of `names`.
+pub fn by_name(
+    context: &Context,
+    recorder: &mut Recorder,
+    load: &str,
+    names: &[&str],
+    rounds: Rounds,
+    mut take_turn: impl FnMut(usize, &mut Recorder) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     let progress = context.progress(rounds.count.into(), &format!("rounds of {load}"));
     for number in 0..rounds.count {
         recorder.vary("turn", number);
         let has_appendix = rounds.appendix.has_round(number, rounds.count);
         let place = rounds.appendix.place_among_alike(number, rounds.count);
-        let mut present = entrants.to_vec();
-        present.retain(|entrant| entrant.is_main() || has_appendix);
-        for entrant in order(present.len(), place).into_iter().map(|at| present[at]) {
-            recorder.as_engine(entrant.name);
-            take_turn(&entrant, recorder)?;
+        let present = names.iter().positions(|name| is_main(name) || has_appendix).collect_vec();
+        for at in order(present.len(), place).into_iter().map(|place| present[place]) {
+            recorder.as_engine(names[at]);
+            take_turn(at, recorder)?;
         }
         recorder.flush();
         progress.advance(1);
     }
     Ok(())
+}
+
+/// Whether the report's main tables show a contender.
+fn is_main(name: &str) -> bool {
+    [KAFKA_NO_SYNC, URING_SPLICE, URING_COPY].contains(&name)
+        || name.parse().is_ok_and(EngineName::is_main)
 }

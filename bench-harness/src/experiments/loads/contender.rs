@@ -178,18 +178,15 @@ impl<'a> Contender<'a> {
                 .extend((context.scale == Scale::Quick).then_some(("journal.bytes", "4194304")));
             settings.extend(launch.has_all_cores.then_some((SHARDS, "")));
         }
-        let heap = context.parameters.number("memory_cap") >> 21;
+        let heap = kafka_heap_bytes(context) >> 20;
         // In smaller G1 regions each request of 1 MB would be a humongous object.
         let java = format!(
             "-Xms{heap}m -Xmx{heap}m -XX:+AlwaysPreTouch -XX:G1HeapRegionSize=4m \
              -XX:ActiveProcessorCount={}",
             cores.server_count,
         );
-        let surroundings = Surroundings {
-            cgroup: cgroup.map(Cgroup::processes),
-            java: Some(java),
-            certificate: launch.certificate.cloned(),
-        };
+        let surroundings =
+            Surroundings { cgroup, java: Some(java), certificate: launch.certificate.cloned() };
         let own = if is_kafka || launch.has_all_cores { &cores.all } else { cores.of_server() };
         run_on(own)?;
         let _claims = (1 < own.len() && !is_kafka).then(|| cores.claim());
@@ -274,6 +271,10 @@ impl Spent {
         self.device.append(meter.stop());
         Ok(())
     }
+}
+
+pub fn kafka_heap_bytes(context: &Context) -> u64 {
+    context.parameters.number("memory_cap") / 2
 }
 
 /// Waits until the servers are idle and the page cache is clean.

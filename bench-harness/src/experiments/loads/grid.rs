@@ -17,7 +17,8 @@ use itertools::iproduct;
 
 use super::alternation::{self, Rounds};
 use super::contender::{Cores, run_on};
-use super::steady::{Servers, Setup};
+use super::setup::Setup;
+use super::steady::Servers;
 use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::batches;
 use crate::experiments::load::{Kind, Plan};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit};
 
 use super::alternation::{self, Rounds};
-use super::contender::{Cores, Launch, run_on};
+use super::contender::{Cores, Launch, kafka_heap_bytes, run_on};
 use super::findings::leave_out;
 use super::steady::{Entrant, Servers, Turn};
 use super::system_calls::SystemCalls;
@@ -97,7 +97,17 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
 }
 
 fn is_chosen(context: &Context, load: &str) -> bool {
-    ["all", load].contains(&context.parameters.choice("load"))
+    ["all", load].contains(&context.parameters.choice("load")) && 0 < rounds(context, load).count()
+}
+
+fn rounds(context: &Context, load: &str) -> Rounds {
+    match load {
+        PACED => Rounds::of_main_load(context, "paced_turns"),
+        "tail" => Rounds::of_further_load(context, "turns"),
+        // These differ from `tiny` in the work of the CPU, and not in that of the disk.
+        "fleet" | TLS => Rounds::on_first_disk(context, "turns"),
+        _ => Rounds::of_main_load(context, "turns"),
+    }
 }
 
 fn compare_on_one_core(
@@ -124,7 +134,9 @@ fn compare_on_one_core(
     // to reach that number, so Kafka is warmed up with small ones.
     if let Some(kafka) = &default_kafka {
         warm_up(context, cores, kafka, &keyed)?;
-        warm_up(context, cores, kafka, &Plan { batch_records: 4, ..tail.clone() })?;
+        if is_chosen(context, &tail.topic) {
+            warm_up(context, cores, kafka, &Plan { batch_records: 4, ..tail.clone() })?;
+        }
     }
     for (plan, entrants) in [
         (&large, &brokers),
@@ -225,7 +237,7 @@ fn compare_at_full_speed(
         last_bytes.insert(entrant.name, turn.bytes());
         calls.push((entrant.name, calls_per_request));
     }
-    let rounds = Rounds::of_main_load(context, "turns");
+    let rounds = rounds(context, &plan.topic);
     alternation::compare(context, recorder, &plan.topic, entrants, rounds, |entrant| {
         let turn = turn_at_full_speed(context, entrant, plan, last_bytes[entrant.name])?;
         last_bytes.insert(entrant.name, turn.bytes());
@@ -301,7 +313,7 @@ fn compare_at_fixed_rate(
     }
     warm::rest(context);
     recorder.vary("load", PACED);
-    let rounds = Rounds::of_main_load(context, "paced_turns");
+    let rounds = rounds(context, PACED);
     alternation::compare(context, recorder, &plan.topic, entrants, rounds, |entrant| {
         alternation::unless_paused(context, || entrant.turn(context, &plan), |turn| turn.device)
     })
@@ -393,7 +405,7 @@ fn notes(context: &Context, recorder: &mut Recorder) {
             "Kafka has its default threads, socket buffers that the kernel sizes, and a heap of {} \
              MiB that is all resident. Before each load it is warmed up until Java's compilers are \
              nearly idle, for {} s at most.",
-            number("memory_cap") >> 21,
+            kafka_heap_bytes(context) >> 20,
             seconds("kafka_warm_up_ms"),
         ));
     }

@@ -11,9 +11,10 @@
 //! |---|---|
 //! | `throughput` | bytes/s of batches that the consumers got together |
 //! | `cpu_per_gb`, `cpu_per_response`, `server_busy` | of its process less Java's compilers |
-//! | `machine_cpu_per_gb`, `machine_busy` | the machine's busy time less the clients' |
+//! | `total_cpu_per_gb`, `total_cpu_per_response` | of all cores, less Java's compilers |
 //! | `generator_busy` | the share of a core that the clients needed |
 //! | `memory` | resident when the turn ends |
+//! | `memory_used_share` | of the server's memory limit, when a replay begins |
 //! | `consumed_batches` | by all consumers together |
 //! | `read_bytes` | from the device by the server |
 //! | `fetch_p99` and so on | of stored records: from a request to its response |
@@ -22,7 +23,9 @@
 
 pub mod catch_up;
 mod consumers;
+mod full_cache;
 mod replay;
+mod restarts;
 mod session;
 mod turn;
 
@@ -34,7 +37,7 @@ use super::contender::{Cores, Launch};
 use super::findings::leave_out;
 use super::steady::{Entrant, Servers};
 use super::work::IN_FLIGHT;
-use crate::cell::{Context, Experiment, Mode, rounds};
+use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
@@ -62,7 +65,17 @@ const COLD_BYTES_MIN: u64 = 36 * MB;
 const PARAMETERS: &[Parameter] = &[
     choice(
         "load",
-        &["all", "warm", "cold", "small", "fanout", "wide", RESTARTED, replay::NAME],
+        &[
+            "all",
+            "warm",
+            "cold",
+            "small",
+            "fanout",
+            "wide",
+            RESTARTED,
+            replay::NAME,
+            replay::WITH_TLS,
+        ],
         "which of them",
     ),
     number(
@@ -82,6 +95,7 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "of each partition's full segment, and of a turn",
     ),
+    full_cache::BYTES,
     number("turns", scaled(1, 7, 15), 1..=1000, "", "of each contender with each load"),
     number("turn_ms", scaled(100, 1000, 2000), 10..=600_000, "ms", "at the tail twice as long"),
     number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
@@ -89,10 +103,6 @@ const PARAMETERS: &[Parameter] = &[
 ];
 
 const RESTARTED: &str = "restarted";
-/// These loads come last and get new servers, because a restart undoes the warm-up.
-const WITH_RESTARTS: [&str; 2] = [RESTARTED, replay::NAME];
-/// The loads of the report's main tables.
-const MAIN_LOADS: [&str; 3] = ["warm", "cold", replay::NAME];
 const FEW_PARTITIONS: i32 = 4;
 const FETCH_BYTES: i32 = 1 << 20;
 /// Room for one stored batch.
@@ -124,125 +134,116 @@ enum Reading {
     AtTail,
     /// Like `OnceCold`, but partition `n` is read only in the `n`th range of this many offsets.
     Replay { offsets_each: i64 },
+    /// Like `Repeatedly`, but only this many offsets at the start of each partition.
+    Start { offsets: i64 },
 }
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores::allowed();
     notes(context, recorder);
-    let mut servers = Servers::start(context, &cores, Launch::default())?;
-    let chosen = context.parameters.choice("load");
-    let mut topics = BTreeSet::new();
-    for load in loads(context).iter().filter(|load| ["all", load.name].contains(&chosen)) {
-        let rounds = if MAIN_LOADS.contains(&load.name) {
-            Rounds::of_main_load(context, "turns")
-        } else {
-            Rounds::of_further_load(context, "turns")
-        };
-        if rounds.count() == 0 {
-            continue;
-        }
-        if load.name == replay::NAME
-            && let Err(error) = replay::check_links(context)
-        {
-            leave_out(context, recorder, load.name, format!("it needs hard links ({error})"));
-            continue;
-        }
-        recorder.vary("load", load.name);
-        if WITH_RESTARTS.contains(&load.name) && !topics.is_empty() {
-            // Each restart would otherwise close and open the partitions of the other loads.
-            servers.discard()?;
-            servers = Servers::start(context, &cores, Launch::default())?;
-            topics.clear();
-        }
-        let is_new_topic = topics.insert(load.producers.topic.clone());
-        if load.name == replay::NAME {
-            servers = replay::prepare(context, &cores, servers, load)?;
-        } else if is_new_topic {
-            servers.entrants().iter().try_for_each(|entrant| prepare(context, entrant, load))?;
-        }
-        if load.name == RESTARTED {
-            servers = compare_after_restarts(context, recorder, &cores, servers, load, rounds)?;
-            continue;
-        }
-
-        compare(context, recorder, &cores, &servers.entrants(), load, rounds)?;
+    let is_chosen = |name| {
+        ["all", name].contains(&context.parameters.choice("load"))
+            && 0 < rounds(context, name).count()
+    };
+    let mut loads = Vec::from(steady_loads(context));
+    loads.retain(|load| is_chosen(load.name));
+    if !loads.is_empty() {
+        compare(context, recorder, &cores, &loads)?;
     }
-    servers.discard()
+
+    for name in [RESTARTED, replay::NAME, replay::WITH_TLS] {
+        if !is_chosen(name) {
+            continue;
+        }
+        let load = match name {
+            RESTARTED => stored(name, Reading::OnceCold),
+            _ => match replay::load(context, name) {
+                Ok(load) => load,
+                Err(failure) => {
+                    leave_out(context, recorder, name, failure);
+                    continue;
+                }
+            },
+        };
+        recorder.vary("load", name);
+        restarts::compare(context, recorder, &cores, &load, rounds(context, name))?;
+    }
+    Ok(())
 }
 
+fn rounds(context: &Context, load: &str) -> Rounds {
+    match load {
+        replay::NAME => Rounds::of_main_load(context, "turns"),
+        "warm" | replay::WITH_TLS => Rounds::on_first_disk(context, "turns"),
+        _ => Rounds::of_further_load(context, "turns"),
+    }
+}
+
+/// Runs loads on servers that stay up.
 fn compare(
     context: &Context,
     recorder: &mut Recorder,
     cores: &Cores,
-    entrants: &[Entrant<'_>],
-    load: &Load,
-    rounds: Rounds,
+    loads: &[Load],
 ) -> Result<(), ExperimentError> {
-    // Java compiles a method after a certain number of calls. The Kafka of a replay is new, and
-    // would need many minutes of large fetches to reach that number.
-    let in_small_fetches = Load { fetch_bytes: SMALL_FETCH_BYTES, ..load.clone() };
-    for entrant in entrants {
-        let is_new_kafka = entrant.is_kafka() && load.name == replay::NAME;
-        let warm_up = if is_new_kafka { &in_small_fetches } else { load };
-        let turn = || Ok(Turn::take(context, entrant, warm_up)?.compiler_share());
-        entrant.warm_up(context, cores, turn)?;
-    }
-    alternation::alternate(context, recorder, load.name, entrants, rounds, |entrant, recorder| {
-        Turn::take(context, entrant, load)?.record(recorder, entrant, load);
-        Ok(())
-    })
-}
-
-/// Restarts all servers before each round, and returns the last ones.
-fn compare_after_restarts(
-    context: &Context,
-    recorder: &mut Recorder,
-    cores: &Cores,
-    mut servers: Servers,
-    load: &Load,
-    rounds: Rounds,
-) -> Result<Servers, ExperimentError> {
-    for number in 0..rounds.count() {
-        servers.stop()?;
-        servers = Servers::start_again(context, cores)?;
-        recorder.vary("turn", number);
-        let entrants = servers.entrants();
-        for at in rounds::order(entrants.len(), number) {
-            let entrant = &entrants[at];
-            entrant.await_topic(context, &load.producers)?;
-            recorder.as_engine(entrant.name);
-            Turn::take(context, entrant, load)?.record(recorder, entrant, load);
+    let servers = Servers::start(context, cores, Launch::default())?;
+    let entrants = servers.entrants();
+    let mut topics = BTreeSet::new();
+    for load in loads {
+        let name = load.name;
+        recorder.vary("load", name);
+        if topics.insert(&load.producers.topic) {
+            entrants.iter().try_for_each(|entrant| prepare(context, entrant, load))?;
         }
+        for entrant in &entrants {
+            let turn = || Ok(Turn::take(context, entrant, load)?.compiler_share());
+            entrant.warm_up(context, cores, turn)?;
+        }
+        let rounds = rounds(context, name);
+        alternation::alternate(context, recorder, name, &entrants, rounds, |entrant, recorder| {
+            Turn::take(context, entrant, load)?.record(recorder, entrant, load);
+            Ok(())
+        })?;
     }
-    Ok(servers)
+    servers.discard()
 }
 
-/// Creates the load's topic, and stores the records that it reads.
+/// Creates the load's topic, and produces the records that it reads, if they are stored that way.
 fn prepare(context: &Context, entrant: &Entrant<'_>, load: &Load) -> Result<(), ExperimentError> {
     let plan = &load.producers;
     entrant.create_topic(context, plan)?;
-    if load.reading == Reading::AtTail {
+    if let Reading::AtTail | Reading::Replay { .. } = load.reading {
         return Ok(());
     }
     entrant.fill(context, plan, context.parameters.number("stored_bytes") / plan.batch_bytes())
 }
 
-fn loads(context: &Context) -> [Load; 7] {
-    let time = Duration::from_millis(context.parameters.number("turn_ms"));
-    let plan = |topic| Plan {
+fn plan(topic: &str) -> Plan {
+    Plan {
         is_direct: true,
         partitions: FEW_PARTITIONS,
         reach: Reach::Keyed,
         in_flight: IN_FLIGHT,
         is_sliced: false,
         ..Plan::new(Kind::Produce, "", topic)
-    };
-    let stored = |name, reading, consumers, fetch_bytes| {
-        let producers =
-            Plan { connections: 2, batch_records: 16, record_bytes: 984, ..plan("stored") };
-        Load { name, reading, producers, consumers, partitions_each: 1, fetch_bytes }
-    };
+    }
+}
+
+/// Returns a load in which each partition of the stored records has a consumer.
+fn stored(name: &'static str, reading: Reading) -> Load {
+    Load {
+        name,
+        reading,
+        producers: Plan { connections: 2, batch_records: 16, record_bytes: 984, ..plan("stored") },
+        consumers: FEW_PARTITIONS,
+        partitions_each: 1,
+        fetch_bytes: FETCH_BYTES,
+    }
+}
+
+fn steady_loads(context: &Context) -> [Load; 5] {
+    let time = Duration::from_millis(context.parameters.number("turn_ms"));
     let paced = |topic, rate| Plan {
         pace: Pace::Rate(rate),
         record_bytes: 234,
@@ -268,13 +269,15 @@ fn loads(context: &Context) -> [Load; 7] {
         ..paced("wide", 400.0)
     };
     [
-        stored("warm", Reading::Repeatedly, FEW_PARTITIONS, FETCH_BYTES),
-        stored("cold", Reading::OnceCold, FEW_PARTITIONS, FETCH_BYTES),
-        stored("small", Reading::Repeatedly, 1, SMALL_FETCH_BYTES),
+        stored("warm", Reading::Repeatedly),
+        stored("cold", Reading::OnceCold),
+        Load {
+            consumers: 1,
+            fetch_bytes: SMALL_FETCH_BYTES,
+            ..stored("small", Reading::Repeatedly)
+        },
         at_tail("fanout", context.parameters.small("consumers"), fanout),
         at_tail("wide", 1, wide),
-        stored(RESTARTED, Reading::OnceCold, FEW_PARTITIONS, FETCH_BYTES),
-        replay::load(context),
     ]
 }
 
@@ -285,7 +288,7 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         "Four partitions hold {} MB in batches of 16 kB. In *warm*, four consumers each read one \
          of them again and again, 1 MiB at a time. In *cold* they read once, after the files were \
          dropped from the page cache. In *small*, one consumer fetches one batch at a time. \
-         After a restart, no server is warmed up.",
+         *After a restart*, no server is warmed up.",
         number("stored_bytes") / MB,
     ));
     recorder.note(&format!(
@@ -300,12 +303,25 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         "In *replay*, {} consumers divide {} partitions among them as a group does, though without \
          a coordinator. Each partition has a sealed segment of {} MB in batches of 4 kB. These \
          segments are links to one file, so each partition is read in another part, once and from \
-         the device. The warm-up has read these records before, so uringlog takes them through \
-         the page cache.",
+         the device.",
         replay::CONSUMERS,
         replay::partitions(context),
         number("replay_segment_bytes") / MB,
     ));
+    recorder.note(&format!(
+        "Every server is restarted before each turn of a replay. If the harness can make a cgroup, \
+         that limits the server and its page cache to {} MiB, and another file then fills that \
+         page cache.",
+        number(full_cache::BYTES.name) >> 20,
+    ));
+    if context.engines.contains(&EngineName::Kafka) {
+        recorder.note(&format!(
+            "Kafka's limit is higher by the size of its JVM. After each start for a replay, it \
+             sends a few records from memory until Java's compilers are nearly idle, for about {} \
+             s at most.",
+            f64_of(number("kafka_warm_up_ms")) / 1e3,
+        ));
+    }
     recorder.note(&format!(
         "Each consumer has a fetch session, and each server has one core. Unless the records end \
          it, a turn lasts {} s, and at the tail twice as long.",

@@ -25,14 +25,13 @@ use std::time::{Duration, Instant};
 
 use uringlog::client::NewTopic;
 
-use super::contender::{
-    Contender, Cores, Launch, MEMORY_EVERY, compiler_cpu, run_on, settle_within,
-};
+use super::contender::{Cores, Launch, MEMORY_EVERY, compiler_cpu, run_on, settle_within};
 use super::findings::MEMORY;
+use super::setup::Setup;
 use super::work::create_topic;
 use crate::cell::rounds::order;
-use crate::cell::{Context, EngineName, Mode};
-use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server, URING_NO_SYNC, block_on};
+use crate::cell::{Context, EngineName};
+use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server, block_on};
 use crate::engines::topic::await_partitions;
 use crate::engines::usage::{Watcher, memory_of};
 use crate::experiments::device::{Meter, Traffic};
@@ -51,19 +50,9 @@ const QUIET_AFTER_MAX: Duration = Duration::from_secs(10);
 /// The longest wait until the files of a deleted topic are gone.
 const DELETION_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// These undo what the harness otherwise sets for a Kafka that syncs.
-const KAFKA_DEFAULTS: [(&str, &str); 2] =
-    [("log.flush.interval.messages", "9223372036854775807"), ("num.io.threads", "8")];
 
 /// The paused servers of a comparison, each with the name that its figures get.
 pub struct Servers(Vec<(&'static str, Server)>);
-
-/// An engine with settings of its own, under the name that its figures get.
-pub struct Setup {
-    pub name: &'static str,
-    pub engine: EngineName,
-    pub settings: &'static [(&'static str, &'static str)],
-}
 
 /// A paused server under the name that its figures get. Kafka with and without syncs is one
 /// server, whose topics differ.
@@ -99,34 +88,15 @@ pub struct Produced {
 }
 
 impl Servers {
-    /// Starts each engine on the servers' core, and pauses it. Kafka does not sync by default, so
-    /// it is joined by a uringlog in page-cache mode.
+    /// Starts the cell's engines on the servers' core, and pauses them.
     pub fn start(
         context: &Context,
         cores: &Cores,
         launch: Launch<'_>,
     ) -> Result<Servers, ExperimentError> {
-        let start = |context: &Context, engine, launch: Launch<'_>| {
-            let contender = Contender::start_with(context, engine, None, cores, launch);
-            contender.map(|contender| contender.server)
-        };
         let mut servers = Vec::new();
-        for engine in context.engines.iter().copied() {
-            if engine == EngineName::Kafka {
-                let settings = &[&KAFKA_DEFAULTS, launch.settings].concat();
-                servers
-                    .push((KAFKA_NO_SYNC, start(context, engine, Launch { settings, ..launch })?));
-            } else {
-                servers.push((engine.name(), start(context, engine, launch)?));
-            }
-        }
-
-        let pair = [EngineName::Uring, EngineName::Kafka];
-        let has_both = pair.iter().all(|engine| context.engines.contains(engine));
-        if has_both && context.appendix.is_measured() {
-            let mut without_syncs = context.in_mode(Mode::PageCache);
-            without_syncs.folder.push(URING_NO_SYNC);
-            servers.push((URING_NO_SYNC, start(&without_syncs, EngineName::Uring, launch)?));
+        for setup in Setup::of_engines(context) {
+            servers.push((setup.name, setup.start(context, cores, launch, None)?));
         }
         Ok(Servers(servers))
     }
@@ -164,24 +134,6 @@ impl Servers {
             entrants.push(Entrant { name: EngineName::Kafka.name(), ..kafka });
         }
         entrants
-    }
-
-    /// Stops the servers, and leaves their data.
-    pub fn stop(self) -> Result<(), ExperimentError> {
-        for (_, server) in self.0 {
-            server.resume()?;
-            server.stop()?;
-        }
-        Ok(())
-    }
-
-    /// Starts servers without settings on the data that [`Servers::stop`] has left.
-    pub fn start_again(context: &Context, cores: &Cores) -> Result<Servers, ExperimentError> {
-        let servers = Servers::start(context, cores, Launch::default())?;
-        for kafka in servers.entrants().into_iter().filter(Entrant::is_kafka) {
-            kafka.server.spread_over(cores.of_server())?;
-        }
-        Ok(servers)
     }
 
     /// Kills the servers and removes their data.
@@ -312,11 +264,6 @@ impl<'a> Entrant<'a> {
         [EngineName::Kafka.name(), KAFKA_NO_SYNC].contains(&self.name)
     }
 
-    /// Whether the report's main tables show this entrant.
-    pub fn is_main(&self) -> bool {
-        self.is_kafka() || self.name.parse().is_ok_and(EngineName::is_main)
-    }
-
     /// Runs a plan as one turn, which begins and ends with an idle server and a clean page cache.
     /// The CPU time for connecting does not count, because a real client connects only once.
     pub fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, ExperimentError> {
@@ -361,8 +308,7 @@ impl<'a> Entrant<'a> {
 
     /// Returns the plan with this entrant's address and topic.
     pub fn own_plan(&self, plan: &Plan) -> Plan {
-        let tls_address = plan.certificate.as_ref().and(self.server.tls_address.as_ref());
-        let bootstrap = tls_address.unwrap_or(&self.server.address).clone();
+        let bootstrap = self.server.address_for(plan.certificate.as_ref()).to_owned();
         let topic = self.topic(plan);
         // The floor gives out no producer ids.
         let is_idempotent = plan.is_idempotent && self.name != FLOOR;

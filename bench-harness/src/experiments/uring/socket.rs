@@ -6,7 +6,7 @@ use super::point_time;
 use crate::cell::{Context, EngineName, Mode};
 use crate::experiments::load::{Kind, Pace, Plan};
 use crate::experiments::loads::grid;
-use crate::experiments::loads::steady::Setup;
+use crate::experiments::loads::setup::Setup;
 use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::record::Recorder;

@@ -44,18 +44,22 @@ const ABOUT_WRITES: [Key; 14] = [
     write("Java's compilers, with TLS", "tls", "compiler_share"),
     write("Java's compilers at RATE", "paced", "compiler_share"),
 ];
-const ABOUT_READS: [Key; 5] = [
-    read("Java's compilers, a replay", "replay", "compiler_share"),
+const ABOUT_READS: [Key; 3] = [
     read("generator busy, reads from memory", "warm", "generator_busy"),
     read("generator busy, reads from disk", "cold", "generator_busy"),
-    read("generator busy, a replay", "replay", "generator_busy"),
     read("generator busy, many consumers", "fanout", "generator_busy"),
 ];
-const ABOUT_CATCHING_UP: [Key; 5] = [
-    catch_up("a lone producer, p50", "producer", "produce_p50"),
-    catch_up("a lone producer, p99", "producer", "produce_p99"),
+const ABOUT_REPLAYS: [Key; 5] = [
+    read("memory limit in use before a replay", "replay", "memory_used_share"),
+    read("Java's compilers, a replay", "replay", "compiler_share"),
+    read("Java's compilers, a replay with TLS", "replay-tls", "compiler_share"),
+    read("generator busy, a replay", "replay", "generator_busy"),
+    read("generator busy, a replay with TLS", "replay-tls", "generator_busy"),
+];
+const ABOUT_CATCHING_UP: [Key; 4] = [
     catch_up("lagging consumers alone, throughput", "consumers", "throughput"),
     catch_up("generator's delay alone, p99", "producer", "generator_late_p99"),
+    catch_up("generator's delay beside busy cores, p99", "busy", "generator_late_p99"),
     catch_up("generator's delay beside lagging consumers, p99", "both", "generator_late_p99"),
 ];
 const ABOUT_THREE_BROKERS: [Key; 5] = [
@@ -75,7 +79,8 @@ const METHOD: &str = "\
     - A table gives only the range of a ratio that is undecided, or uncertain by more than 30 %.\n";
 const METHOD_OF_LOADS: &str = "\
     - CPU is that of the server's process with its io_uring workers. *The whole machine's CPU* \
-    adds the kernel's writeback and interrupts.\n\
+    adds the kernel's writeback and interrupts. *CPU with clients* is the busy time of all cores: \
+    on loopback, either side may pay for the same work.\n\
     - A latency counts from when the request was due, so it includes *the generator's delay*.\n\
     - A turn in which the generator was over 90 % busy is left out of the ratios of throughput and \
     latency. If that holds for most rounds, there is no verdict.\n";
@@ -125,14 +130,14 @@ pub fn add(page: &mut Page, scope: Scope) {
 
 /// Adds a section for each experiment whose loads the page shows.
 fn loads(page: &mut Page, scope: Scope) {
-    let sections: [(&str, &str, [&[Key]; 2]); 4] = [
-        ("Writes", keys::ONE_HOST, [&keys::WRITES, &ABOUT_WRITES]),
-        ("Reads", keys::READS, [&keys::READING, &ABOUT_READS]),
-        ("Catching up", keys::CATCH_UP, [&keys::CATCHING_UP, &ABOUT_CATCHING_UP]),
-        ("Three brokers", keys::CLUSTER, [&keys::THREE_BROKERS, &ABOUT_THREE_BROKERS]),
+    let sections: [(&str, &str, &[&[Key]]); 4] = [
+        ("Writes", keys::ONE_HOST, &[&keys::WRITES, &ABOUT_WRITES]),
+        ("Reads", keys::READS, &[&keys::REPLAYS, &keys::READING, &ABOUT_REPLAYS, &ABOUT_READS]),
+        ("A lone producer", keys::CATCH_UP, &[&keys::CATCHING_UP, &ABOUT_CATCHING_UP]),
+        ("Three brokers", keys::CLUSTER, &[&keys::THREE_BROKERS, &ABOUT_THREE_BROKERS]),
     ];
     for (title, experiment, lists) in sections {
-        load_section(page, scope, title, experiment, |disk| keys::rows(disk, &lists));
+        load_section(page, scope, title, experiment, |disk| keys::rows(disk, lists));
     }
     let delay = growth::Measure { label: "generator's delay", figure: "generator_late_p99" };
     let rows = |disk| {
@@ -177,6 +182,10 @@ fn latencies(page: &mut Page, scope: Scope) {
         return;
     }
     page.paragraph("## Rolling, the index and retention");
+    let sizes = experiments::size_rows(scope)
+        .into_iter()
+        .filter_map(|row| Some(vec![row.label.clone(), amount(row.value()?, row.unit())]));
+    page.text += &table(&["read from the files", "with every engine"], sizes.collect());
     for disk in scope.disks() {
         page.compare(disk, &experiments::latency_rows(disk), &SERVERS, &PAIRS);
     }

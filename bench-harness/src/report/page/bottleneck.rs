@@ -12,7 +12,8 @@ const SATURATED: f64 = 0.85;
 
 /// Returns a list with an item for each load.
 pub fn list(scope: Scope) -> String {
-    keys::THROUGHPUTS.iter().filter_map(|key| limit(scope, *key)).join("\n")
+    let loads = keys::THROUGHPUTS.into_iter().chain([keys::TAIL, keys::COLD]);
+    loads.filter_map(|key| limit(scope, key)).join("\n")
 }
 
 fn limit(scope: Scope, throughput: Key) -> Option<String> {

@@ -72,6 +72,16 @@ pub const URINGLOG_NO_SYNC: Contender = Contender {
     label: "uringlog without syncs",
     meaning: "uringlog with `--durability page-cache`.",
 };
+pub const SPLICE: Contender = Contender {
+    engine: server::URING_SPLICE,
+    label: "page cache and splice",
+    meaning: "uringlog with `uringlog.reads=splice`, which reads nothing directly.",
+};
+pub const COPY: Contender = Contender {
+    engine: server::URING_COPY,
+    label: "page cache and copy",
+    meaning: "The same, with a `uringlog.splice.bytes.min` that no response reaches.",
+};
 pub const KAFKA_NO_SYNC: Contender = Contender {
     engine: server::KAFKA_NO_SYNC,
     label: "Kafka without syncs",
@@ -88,8 +98,10 @@ pub const PLAIN_FILES: [Contender; 4] = [DIRECT, BUFFERED, ONE_THREAD, UNCACHED]
 /// The columns of the page's tables. The appendix has all [`SERVERS`].
 pub const MAIN: [Contender; 4] = [URINGLOG, OPPONENT, SYNCING_KAFKA, KAFKA_NO_SYNC];
 /// A table leaves out the servers that did not take part.
-pub const SERVERS: [Contender; 9] = [
+pub const SERVERS: [Contender; 11] = [
     URINGLOG,
+    SPLICE,
+    COPY,
     DIRECT,
     BUFFERED,
     ONE_THREAD,

@@ -71,6 +71,12 @@ impl DeviceUse {
         Some(throughput * written.max(1.0) / self.limit?)
     }
 
+    /// Whether a contender's throughput needs just the device's limit.
+    pub fn is_reached(&self, contender: Contender, throughput: f64) -> bool {
+        let share = self.share_of_limit(contender, throughput);
+        share.is_some_and(|share| (EXCESS_MIN.recip()..=EXCESS_MIN).contains(&share))
+    }
+
     /// Whether a contender's throughput needs more than the device's limit.
     pub fn is_exceeded(&self, contender: Contender, throughput: f64) -> bool {
         self.share_of_limit(contender, throughput).is_some_and(|share| EXCESS_MIN < share)

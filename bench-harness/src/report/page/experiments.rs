@@ -7,6 +7,7 @@ use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
 use super::contender::{AGAINST_PLAIN, Contender, MAIN, OPPONENT, URINGLOG, label_of};
+use super::keys::LONE_WRITES;
 use super::row::{ExperimentFigures, Only, Row, Scope, amount, only};
 use super::{Page, pauses, setup};
 use crate::measure::f64_of;
@@ -22,12 +23,13 @@ const ABOVE_MIN: f64 = 10.0;
 const BINS_A_DECADE: f64 = 12.0;
 const QUANTILES: [&str; 2] = ["p50", "p90"];
 const COLD: &str = "read_at_offset_cold";
+const LOOKUPS: &str = "offset lookups";
 
 /// An experiment's result, which its heading states.
 #[derive(Default)]
 struct Finding<'a> {
     statement: String,
-    /// The rows besides latencies from which the statement follows.
+    /// The sizes from which the statement follows. They are the same with every engine.
     rows: Vec<Row<'a>>,
 }
 
@@ -38,6 +40,8 @@ struct Request {
     latency: &'static str,
     /// The name on the page.
     label: &'static str,
+    /// The kind of work, as the report's first sentence names it.
+    work: &'static str,
 }
 
 /// The latencies of one contender and kind of request, in one round.
@@ -69,8 +73,12 @@ const SUBJECTS: [Subject; 3] = [
         phenomenon_picture: "active-segment",
         latency_picture: "wire-roll-latency",
         requests: [
-            Request { latency: "wire_append_that_rolls", label: "appends that roll a segment" },
-            Request { latency: "wire_other_append", label: "other appends" },
+            Request {
+                latency: "wire_append_that_rolls",
+                label: "appends that roll a segment",
+                work: "segment rolls",
+            },
+            Request { latency: "wire_other_append", label: "other appends", work: LONE_WRITES },
         ],
         finding: rolling,
     },
@@ -80,8 +88,8 @@ const SUBJECTS: [Subject; 3] = [
         phenomenon_picture: "interval-trade",
         latency_picture: "fetch-latency",
         requests: [
-            Request { latency: "read_at_offset", label: "offset lookups in memory" },
-            Request { latency: COLD, label: "offset lookups on disk" },
+            Request { latency: "read_at_offset", label: "offset lookups in memory", work: LOOKUPS },
+            Request { latency: COLD, label: "offset lookups on disk", work: LOOKUPS },
         ],
         finding: index,
     },
@@ -91,8 +99,16 @@ const SUBJECTS: [Subject; 3] = [
         phenomenon_picture: "stages-by-size",
         latency_picture: "pass-append-latency",
         requests: [
-            Request { latency: "append_during_pass", label: "appends during deletion" },
-            Request { latency: "append_before_pass", label: "appends before deletion" },
+            Request {
+                latency: "append_during_pass",
+                label: "appends during deletion",
+                work: "writes during deletions",
+            },
+            Request {
+                latency: "append_before_pass",
+                label: "appends before deletion",
+                work: LONE_WRITES,
+            },
         ],
         finding: retention,
     },
@@ -154,6 +170,12 @@ pub(super) fn latency_rows(scope: Scope<'_>) -> Vec<Row<'_>> {
     SUBJECTS.iter().flat_map(|subject| subject.latency_rows(scope, &QUANTILES)).collect()
 }
 
+/// Returns the sizes from which the sections' headings follow.
+pub(super) fn size_rows(scope: Scope<'_>) -> Vec<Row<'_>> {
+    let rows = |subject: &Subject| Some(subject.found(&scope.experiment(subject.experiment)?).rows);
+    SUBJECTS.iter().filter_map(rows).flatten().collect()
+}
+
 /// Returns the histograms that the sections are drawn from.
 pub fn logs(run: &Run) -> Vec<LatencyFile<'_>> {
     let scope = Scope { runs: std::slice::from_ref(run), file_system: None };
@@ -170,10 +192,7 @@ pub fn logs(run: &Run) -> Vec<LatencyFile<'_>> {
 
 impl Subject {
     fn section(&self, page: &mut Page, scope: Scope, source: &ExperimentFigures) {
-        let phenomenon = declared(source, self.phenomenon_picture);
-        let drawn_with = phenomenon.as_ref().map_or(&[][..], |picture| &picture.only);
-        let Finding { statement, rows: mut found_rows } =
-            (self.finding)(source, drawn_with).unwrap_or_default();
+        let statement = self.found(source).statement;
         if statement.is_empty() {
             page.heading(self.title);
         } else {
@@ -187,14 +206,10 @@ impl Subject {
             page.leave_out("Nothing was read from a device", "cold lookups".to_owned());
         }
         for disk in scope.disks() {
-            let mut rows = Vec::new();
-            if disk.file_system == source.disk() {
-                rows.append(&mut found_rows);
-            }
-            rows.extend(self.latency_rows(disk, &["p50"]));
-            page.compare(disk, &rows, &MAIN, &[AGAINST_PLAIN]);
+            page.compare(disk, &self.latency_rows(disk, &["p50"]), &MAIN, &[AGAINST_PLAIN]);
         }
 
+        let phenomenon = declared(source, self.phenomenon_picture);
         if let Some((picture, chart)) = phenomenon.and_then(|picture| drawn(source, picture)) {
             page.show(self.experiment, &chart, &picture.see);
         }
@@ -202,6 +217,11 @@ impl Subject {
             let main_row = self.latency_row(source, self.requests[0], "p50");
             histograms(page, source, &requests, &main_row, &picture);
         }
+    }
+
+    fn found<'a>(&self, source: &ExperimentFigures<'a>) -> Finding<'a> {
+        let drawn_with = declared(source, self.phenomenon_picture).map(|picture| picture.only);
+        (self.finding)(source, &drawn_with.unwrap_or_default()).unwrap_or_default()
     }
 
     /// Returns the parameters with which the latencies were measured.
@@ -234,6 +254,7 @@ impl Subject {
         let label = format!("{}, {quantile}", request.label);
         let figure = format!("{}_{quantile}", request.latency);
         let mut row = source.row(&label, &figure, &self.timed_with(source));
+        row.work = request.work;
         row.is_main = request == self.requests[0] && quantile == "p50";
         row
     }

@@ -1,12 +1,11 @@
-//! Puts the rows of the first chart into sentences: where io_uring wins, is level and loses.
-
-use std::cmp::Reverse;
+//! Puts the comparisons with plain files into words: where io_uring gains, and where it does not.
 
 use itertools::Itertools;
 
+use super::contender::AGAINST_PLAIN;
+use super::row::Row;
 use crate::report::chart::factor;
-use crate::report::intervals::{Mark, RatioChart, RatioLine, Verdict};
-use crate::report::markdown::plain;
+use crate::report::intervals::Verdict;
 
 /// The beginnings of the figures' names, and the plain words that precede a load.
 const QUANTITIES: [(&str, &str); 4] = [
@@ -16,94 +15,70 @@ const QUANTITIES: [(&str, &str); 4] = [
     ("p9", "the tail latency of"),
 ];
 
-/// A row of the chart that has the verdict in question on at least one disk.
-struct Finding<'a> {
-    quantity: &'static str,
-    load: &'a str,
-    /// The columns that have the verdict.
-    disks: Vec<usize>,
-    /// The largest factor between the two contenders in those columns.
-    factor: f64,
+/// The outcome of one row on one disk.
+pub struct Finding<'a> {
+    pub row: &'a Row<'a>,
+    pub disk: &'a str,
+    pub verdict: Verdict,
+    /// The factor between the two contenders, which is at least 1.
+    pub factor: f64,
 }
 
-/// The words with which a sentence states a verdict.
-struct Wording {
-    verdict: Verdict,
-    at_start: &'static str,
-    after_disks: &'static str,
-}
-
-const WORDINGS: [Wording; 3] = [
-    Wording { verdict: Verdict::Better, at_start: "io_uring wins", after_disks: "io_uring wins" },
-    Wording { verdict: Verdict::Level, at_start: "It is level", after_disks: "it is level" },
-    Wording { verdict: Verdict::Worse, at_start: "It loses", after_disks: "it loses" },
-];
-
-/// Returns at least one sentence for each of the three verdicts, unless nothing is decided.
-pub fn sentences(chart: &RatioChart) -> Vec<String> {
-    if chart.marks().all(|mark| mark.verdict == Verdict::Undecided) {
-        return Vec::new();
+impl<'a> Finding<'a> {
+    pub fn of(row: &'a Row<'a>, disk: &'a str) -> Option<Finding<'a>> {
+        let ratio = row.ratio(AGAINST_PLAIN)?;
+        let median = ratio.spread.median;
+        Some(Finding { row, disk, verdict: ratio.verdict, factor: median.max(median.recip()) })
     }
-    WORDINGS.iter().flat_map(|wording| of_verdict(chart, wording)).collect()
 }
 
-/// Returns a sentence for each set of disks on which rows have the verdict.
-fn of_verdict(chart: &RatioChart, wording: &Wording) -> Vec<String> {
-    let mut findings =
-        chart.lines().filter_map(|line| finding(line, wording.verdict)).collect_vec();
-    // One disk makes a gain or a loss, but level takes them all.
-    if wording.verdict == Verdict::Level {
-        findings.retain(|finding| finding.disks.len() == chart.columns.len());
+/// Returns the report's first sentence, which names every kind of work once.
+pub fn answer(findings: &[Finding]) -> String {
+    if findings.iter().all(|finding| finding.verdict == Verdict::Undecided) {
+        return "**The comparisons need more rounds to decide.**".to_owned();
     }
-    if findings.is_empty() {
-        return vec![format!("{} in no row of the chart.", wording.at_start)];
-    }
-    findings.sort_by_key(|finding| (Reverse(finding.disks.len()), finding.disks.clone()));
-    let by_disks = findings.chunk_by(|one, other| one.disks == other.disks);
-    by_disks.map(|findings| sentence(chart, wording, findings)).collect()
-}
-
-fn finding(line: &RatioLine, verdict: Verdict) -> Option<Finding<'_>> {
-    let (load, figure) = line.label.split_once(", ")?;
-    let (_, quantity) = QUANTITIES.into_iter().find(|(start, _)| figure.starts_with(start))?;
-    let has_verdict = |mark: &Option<Mark>| mark.is_some_and(|mark| mark.verdict == verdict);
-    let disks = line.marks.iter().positions(has_verdict).collect_vec();
-    let ratios = disks.iter().filter_map(|disk| Some(line.marks[*disk]?.ratio.median));
-    let factor = ratios.map(|ratio| ratio.max(ratio.recip())).reduce(f64::max)?;
-    Some(Finding { quantity, load, disks, factor })
-}
-
-/// States findings that all hold on the same disks, and names the disks unless they are all.
-fn sentence(chart: &RatioChart, wording: &Wording, findings: &[Finding]) -> String {
-    let disks = &findings[0].disks;
-    let mut text = if disks.len() == chart.columns.len() {
-        wording.at_start.to_owned()
-    } else {
-        let names = disks.iter().map(|column| plain(&chart.columns[*column])).collect_vec();
-        format!("On {}, {}", listed(&names, " and "), wording.after_disks)
+    let has = |work: &str, verdict| {
+        findings.iter().any(|finding| finding.row.work == work && finding.verdict == verdict)
     };
-    if wording.verdict != Verdict::Level {
-        let largest = findings.iter().map(|finding| finding.factor).fold(1.0, f64::max);
-        let is_one_figure = findings.len() == 1 && disks.len() == 1;
-        let bound = if is_one_figure { "" } else { "up to " };
-        text += &format!(" by {bound}{}×", factor(largest));
-    }
-
-    let mut phrases = Vec::new();
-    for (_, quantity) in QUANTITIES {
-        let alike = findings.iter().filter(|finding| finding.quantity == quantity);
-        let loads = alike.map(|finding| finding.load).collect_vec();
-        if !loads.is_empty() {
-            phrases.push(format!("in {quantity} {}", listed(&loads, " and ")));
+    let kinds_with = |gains, losses| {
+        let mut kinds = findings.iter().map(|finding| finding.row.work).unique().collect_vec();
+        kinds.retain(|work| has(work, Verdict::Better) == gains);
+        kinds.retain(|work| has(work, Verdict::Worse) == losses);
+        kinds
+    };
+    let gains = kinds_with(true, false);
+    let mut clauses = vec![match gains[..] {
+        [] => "**io_uring is nowhere simply better than ordinary system calls**".to_owned(),
+        _ => format!("**io_uring beats ordinary system calls at {}**", listed(&gains)),
+    }];
+    for (kinds, words) in [
+        (kinds_with(false, false), "it makes no clear difference to"),
+        (kinds_with(true, true), "it both gains and loses at"),
+        (kinds_with(false, true), "it loses at"),
+    ] {
+        if !kinds.is_empty() {
+            clauses.push(format!("{words} {}", listed(&kinds)));
         }
     }
-    format!("{text} {}.", listed(&phrases, ", and "))
+    clauses.join("; ") + "."
 }
 
-fn listed(items: &[impl AsRef<str>], before_last: &str) -> String {
-    let items = items.iter().map(AsRef::as_ref).collect_vec();
-    match &items[..] {
+/// Returns a sentence each for the largest gain and the largest loss, if there are any.
+pub fn extremes(findings: &[Finding]) -> Vec<String> {
+    let sentence = |(verdict, noun)| {
+        let alike = findings.iter().filter(|finding| finding.verdict == verdict);
+        let largest = alike.max_by(|one, other| one.factor.total_cmp(&other.factor))?;
+        let (load, figure) = largest.row.label.split_once(", ")?;
+        let (_, quantity) = QUANTITIES.into_iter().find(|(start, _)| figure.starts_with(start))?;
+        let times = factor(largest.factor);
+        Some(format!("Its largest {noun} is {times}×, in {quantity} {load} on {}.", largest.disk))
+    };
+    [(Verdict::Better, "gain"), (Verdict::Worse, "loss")].into_iter().filter_map(sentence).collect()
+}
+
+fn listed(items: &[&str]) -> String {
+    match items {
         [] | [_] => items.concat(),
-        [others @ .., last] => format!("{}{before_last}{last}", others.join(", ")),
+        [others @ .., last] => format!("{} and {last}", others.join(", ")),
     }
 }

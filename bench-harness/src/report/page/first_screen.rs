@@ -2,7 +2,8 @@
 
 use itertools::Itertools;
 
-use super::contender::{AGAINST_PLAIN, PLAIN_FILES, URINGLOG};
+use super::contender::{AGAINST_PLAIN, MAIN, PLAIN_FILES, URINGLOG};
+use super::findings::Finding;
 use super::ratios::{self, Comparison};
 use super::row::{Row, Scope};
 use super::{Page, experiments, findings, keys, setup};
@@ -11,8 +12,8 @@ use crate::report::intervals::Verdict;
 use crate::report::markdown::plain;
 
 const TITLE: &str = "What does io_uring gain? The same server with it and without it";
-const ALL_ROWS: &str = "The chart and the sentences above it have a fixed choice of rows. This \
-    list covers all rows of this page's tables:";
+const ALL_ROWS: &str =
+    "The chart has a fixed choice of rows. This list covers all rows of this page's tables:";
 const REASONS: &str = "The two contenders are the same server with the same files, so they are \
     level where the disk or the network sets the pace. io_uring can save CPU time with many small \
     requests, because it needs fewer system calls for them. It can also gain where slow \
@@ -32,8 +33,9 @@ pub fn add(page: &mut Page, scope: Scope) {
     let Some(mut chart) = ratios::chart(TITLE, scope, &comparisons) else { return };
     let mut disks = Vec::new();
     for disk in scope.disks() {
-        let rows =
+        let mut rows =
             comparisons.iter().flat_map(|comparison| comparison.measured(disk)).collect_vec();
+        rows.retain(|row| !row.is_set_by_device(&MAIN));
         let mut limited =
             comparisons.iter().flat_map(|comparison| (comparison.rows)(disk)).collect_vec();
         limited.retain(|row| row.is_limited_by_generator(AGAINST_PLAIN));
@@ -42,10 +44,10 @@ pub fn add(page: &mut Page, scope: Scope) {
         }
     }
     let opponent = setup::opponent(scope.runs);
-    let mut sentences = vec![format!("**{}.**", answer(&disks))];
+    let found = disks.iter().flat_map(Compared::findings).collect_vec();
+    let mut sentences = vec![findings::answer(&found)];
+    sentences.extend(findings::extremes(&found));
     sentences.push(format!("The opponent is one fixed configuration: {opponent}."));
-    sentences.extend(balance(&disks));
-    sentences.extend(findings::sentences(&chart));
     chart.tallies = disks.iter().map(Compared::tally).collect();
     chart.notes.insert(0, format!("The opponent is {opponent}."));
     page.paragraph(&sentences.join(" "));
@@ -70,7 +72,7 @@ fn comparisons() -> [Comparison; 3] {
     [
         Comparison { heading: "Producers", pair, rows: |disk| rows_of(disk, &[keys::ONE_HOST]) },
         Comparison {
-            heading: "Consumers",
+            heading: "Consumers, and a producer beside other work",
             pair,
             rows: |disk| rows_of(disk, &[keys::READS, keys::CATCH_UP]),
         },
@@ -89,43 +91,13 @@ fn rows_of<'a>(disk: Scope<'a>, experiments: &[&str]) -> Vec<Row<'a>> {
     own.map(|key| key.row(disk)).collect()
 }
 
-/// States what holds for more than half of the figures of every disk.
-fn answer(disks: &[Compared]) -> &'static str {
-    let is_mostly = |verdicts: &[Verdict]| {
-        disks.iter().all(|disk| {
-            let count: usize = verdicts.iter().map(|verdict| disk.count(*verdict)).sum();
-            disk.rows.len() < 2 * count
-        })
-    };
-    if is_mostly(&[Verdict::Better]) {
-        "In most comparisons, io_uring is better than ordinary system calls"
-    } else if is_mostly(&[Verdict::Worse]) {
-        "In most comparisons, io_uring is worse than ordinary system calls"
-    } else if is_mostly(&[Verdict::Undecided]) {
-        "Most comparisons need more rounds to decide"
-    } else if is_mostly(&[Verdict::Level, Verdict::Undecided]) {
-        "Most comparisons show no clear difference between io_uring and ordinary system calls"
-    } else {
-        "The result is mixed"
-    }
-}
-
-/// Says whether the gains or the losses are more, if there are both.
-fn balance(disks: &[Compared]) -> Option<String> {
-    let count = |verdict| disks.iter().map(|disk| disk.count(verdict)).sum::<usize>();
-    let better = count(Verdict::Better);
-    let worse = count(Verdict::Worse);
-    if better == 0 || worse == 0 || better == worse {
-        return None;
-    }
-    let side = if better < worse { "worse" } else { "better" };
-    Some(format!("Where there is a difference, io_uring is more often {side}."))
-}
-
 impl Compared<'_> {
+    fn findings(&self) -> impl Iterator<Item = Finding<'_>> {
+        self.rows.iter().filter_map(|row| Finding::of(row, &self.disk))
+    }
+
     fn count(&self, verdict: Verdict) -> usize {
-        let ratios = self.rows.iter().filter_map(|row| row.ratio(AGAINST_PLAIN));
-        ratios.filter(|ratio| ratio.verdict == verdict).count()
+        self.findings().filter(|finding| finding.verdict == verdict).count()
     }
 
     fn tally(&self) -> String {
@@ -136,12 +108,22 @@ impl Compared<'_> {
 
     fn counts(&self) -> String {
         let [better, worse, level, undecided] = Verdict::ALL.map(|verdict| self.count(verdict));
-        format!(
+        let mut text = format!(
             "On {}, io_uring is **better in {better} and worse in {worse}** of {} comparisons \
              ({level} level, {undecided} undecided).",
             self.disk,
             self.rows.len(),
-        )
+        );
+        for verdict in [Verdict::Better, Verdict::Worse] {
+            let alike = self.findings().filter(|finding| finding.verdict == verdict);
+            let name =
+                |finding: Finding| format!("*{}* ({}×)", finding.row.label, factor(finding.factor));
+            let rows = alike.map(name).join("; ");
+            if !rows.is_empty() {
+                text += &format!(" It is {} in {rows}.", verdict.word());
+            }
+        }
+        text
     }
 
     fn without_verdict(&self) -> Option<String> {

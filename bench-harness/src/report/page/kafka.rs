@@ -2,7 +2,9 @@
 
 use super::Page;
 use super::contender::{BOTH_BY_DEFAULT, BOTH_WITH_SYNCS};
-use super::keys::{self, LARGE, P99, REPLAY, SMALL, SMALL_CPU, TLS_CPU};
+use super::keys::{
+    self, Key, LARGE, P99, REPLAY, REPLAY_TOTAL, SMALL, SMALL_CPU, TLS_CPU, TLS_REPLAY,
+};
 use super::ratios::{self, Comparison};
 use super::row::{Row, Scope};
 
@@ -24,5 +26,6 @@ pub fn section(page: &mut Page, scope: Scope) {
 }
 
 fn rows(disk: Scope<'_>) -> Vec<Row<'_>> {
-    keys::rows(disk, &[&[SMALL, SMALL_CPU, TLS_CPU, P99, LARGE, REPLAY]])
+    let shown = [SMALL, SMALL_CPU, TLS_CPU, P99, LARGE, REPLAY, REPLAY_TOTAL, TLS_REPLAY];
+    keys::rows(disk, &[&shown.map(Key::main)])
 }

@@ -19,29 +19,57 @@ pub const READS: &str = "reads";
 pub const CATCH_UP: &str = "catch-up";
 pub const CLUSTER: &str = "cluster";
 
+pub const LONE_WRITES: &str = "the writes of a lone producer";
+
+/// The CPU time of the server's and the clients' cores, for a GB and for a response.
+const TOTAL: &str = "total_cpu_per_gb";
+const TOTAL_EACH: &str = "total_cpu_per_response";
+
 pub const SMALL: Key = write("4 kB batches, throughput", "keyed", "throughput").main();
-pub const LARGE: Key = write("1 MB batches, throughput", "large", "throughput").main();
-const TAIL: Key = write("1 MB batches and a consumer, throughput", "tail", "throughput");
+pub const LARGE: Key = write("1 MB batches, throughput", "large", "throughput");
+pub const TAIL: Key = write("1 MB batches and a consumer, throughput", "tail", "throughput");
 const WARM: Key = read("reads from memory, throughput", "warm", "throughput");
-const COLD: Key = read("reads from disk, throughput", "cold", "throughput");
+pub const COLD: Key = read("reads from disk, throughput", "cold", "throughput");
 pub const REPLAY: Key =
     read("a replay of many partitions, throughput", "replay", "throughput").main();
 const TINY: Key = write("TINY producers, throughput", "tiny", "throughput");
 const FLEET: Key = write("FLEET producers, throughput", "fleet", "throughput");
 const TLS: Key = write("TLS on two shards, throughput", "tls", "throughput");
-pub const THROUGHPUTS: [Key; 9] = [TINY, FLEET, TLS, SMALL, LARGE, TAIL, WARM, COLD, REPLAY];
+pub const TLS_REPLAY: Key = read("a replay with TLS, throughput", "replay-tls", "throughput");
+pub const THROUGHPUTS: [Key; 8] = [TINY, FLEET, TLS, SMALL, LARGE, WARM, REPLAY, TLS_REPLAY];
 
-const TINY_CPU: Key = write("TINY producers, CPU per request", "tiny", "cpu_per_batch");
-const FLEET_CPU: Key = write("FLEET producers, CPU per request", "fleet", "cpu_per_batch").main();
+const TINY_CPU: Key = write("TINY producers, CPU per request", "tiny", "cpu_per_batch").main();
+const FLEET_CPU: Key = write("FLEET producers, CPU per request", "fleet", "cpu_per_batch");
 pub const TLS_CPU: Key = write("TLS on two shards, CPU per request", "tls", "cpu_per_batch").main();
 pub const SMALL_CPU: Key = write("4 kB batches, CPU per batch", "keyed", "cpu_per_batch").main();
 const LARGE_CPU: Key = write("1 MB batches, CPU per batch", "large", "cpu_per_batch").main();
-const WARM_CPU: Key = read("reads from memory, CPU", "warm", "cpu_per_gb");
-const REPLAY_CPU: Key = read("a replay of many partitions, CPU", "replay", "cpu_per_gb");
+const WARM_CPU: Key = read("reads from memory, CPU of the server", "warm", "cpu_per_gb");
+const WARM_TOTAL: Key = read("reads from memory, CPU with clients", "warm", TOTAL);
+const REPLAY_CPU: Key = read("a replay, CPU of the server", "replay", "cpu_per_gb");
+pub const REPLAY_TOTAL: Key = read("a replay, CPU with clients", "replay", TOTAL);
+const TLS_REPLAY_CPU: Key =
+    read("a replay with TLS, CPU of the server", "replay-tls", "cpu_per_gb");
+const TLS_REPLAY_TOTAL: Key = read("a replay with TLS, CPU with clients", "replay-tls", TOTAL);
 const P50: Key = write("4 kB batches, p50 at RATE", "paced", "produce_p50");
 pub const P99: Key = write("4 kB batches, p99 at RATE", "paced", "produce_p99").main();
-pub const COSTS: [Key; 9] =
-    [TINY_CPU, FLEET_CPU, TLS_CPU, SMALL_CPU, LARGE_CPU, WARM_CPU, REPLAY_CPU, P50, P99];
+pub const COSTS: [Key; 13] = [
+    TINY_CPU,
+    FLEET_CPU,
+    TLS_CPU,
+    SMALL_CPU,
+    LARGE_CPU,
+    WARM_CPU,
+    WARM_TOTAL,
+    REPLAY_CPU,
+    REPLAY_TOTAL,
+    TLS_REPLAY_CPU,
+    TLS_REPLAY_TOTAL,
+    P50,
+    P99,
+];
+
+pub const REPLAYS: [Key; 6] =
+    [REPLAY, REPLAY_CPU, REPLAY_TOTAL, TLS_REPLAY, TLS_REPLAY_CPU, TLS_REPLAY_TOTAL];
 
 pub const MEMORY: [Key; 4] = [
     write("memory with 4 kB batches", "keyed", "memory"),
@@ -71,27 +99,33 @@ pub const WRITES: [Key; 17] = [
     write("1 MB batches, the whole machine's CPU", "large", "machine_cpu_per_gb"),
 ];
 
-pub const READING: [Key; 17] = [
+pub const READING: [Key; 19] = [
     WARM,
     WARM_CPU,
+    WARM_TOTAL,
     COLD,
-    REPLAY,
-    REPLAY_CPU,
+    read("reads from disk, CPU of the server", "cold", "cpu_per_gb"),
+    read("reads from disk, CPU with clients", "cold", TOTAL),
     read("reads from disk after a restart, throughput", "restarted", "throughput"),
     read("small fetches, p50", "small", "fetch_p50"),
-    read("producer to many consumers, p50", "fanout", "end_to_end_p50"),
-    read("many consumers, CPU per fetch", "fanout", "cpu_per_response"),
-    read("producer to a consumer of many partitions, p50", "wide", "end_to_end_p50"),
-    read("reads from memory, the whole machine's CPU", "warm", "machine_cpu_per_gb"),
-    read("reads from disk, the whole machine's CPU", "cold", "machine_cpu_per_gb"),
-    read("small fetches, CPU per fetch", "small", "cpu_per_response"),
     read("small fetches, p99", "small", "fetch_p99"),
+    read("small fetches, CPU per fetch", "small", "cpu_per_response"),
+    read("small fetches, CPU with clients", "small", TOTAL_EACH),
+    read("producer to many consumers, p50", "fanout", "end_to_end_p50"),
     read("producer to many consumers, p99", "fanout", "end_to_end_p99"),
-    read("a consumer of many partitions, CPU per fetch", "wide", "cpu_per_response"),
+    read("many consumers, CPU per fetch", "fanout", "cpu_per_response"),
+    read("many consumers, CPU with clients", "fanout", TOTAL_EACH),
+    read("producer to a consumer of many partitions, p50", "wide", "end_to_end_p50"),
     read("producer to a consumer of many partitions, p99", "wide", "end_to_end_p99"),
+    read("a consumer of many partitions, CPU per fetch", "wide", "cpu_per_response"),
+    read("a consumer of many partitions, CPU with clients", "wide", TOTAL_EACH),
 ];
 
-pub const CATCHING_UP: [Key; 3] = [
+pub const CATCHING_UP: [Key; 7] = [
+    catch_up("a lone producer, p50", "producer", "produce_p50"),
+    catch_up("a lone producer, p99", "producer", "produce_p99"),
+    catch_up("a producer beside busy cores, p50", "busy", "produce_p50").main(),
+    catch_up("a producer beside busy cores, p99", "busy", "produce_p99"),
     catch_up("a producer beside lagging consumers, p50", "both", "produce_p50"),
     catch_up("a producer beside lagging consumers, p99", "both", "produce_p99").main(),
     catch_up("lagging consumers and a producer, throughput", "both", "throughput"),
@@ -126,13 +160,14 @@ impl Key {
         let of_load = self.load.map(|load| only("load", load).to_vec()).unwrap_or_default();
         // A file system in memory has no reads from disk.
         let device_reads = source.figures("read_bytes", &of_load);
-        let is_cold = matches!(self.load, Some("cold" | "restarted" | "replay"))
+        let is_cold = matches!(self.load, Some("cold" | "restarted" | "replay" | "replay-tls"))
             || self.experiment == CATCH_UP;
         if is_cold && device_reads.iter().any(|figure| figure.number() == Some(0.0)) {
             return Row::default();
         }
         let mut row = source.row(self.label, self.figure, &of_load);
         row.is_main = self.is_main;
+        row.work = self.work();
         if self.figure == "throughput" && row.value().is_some() {
             row.device = self.device_use(&source);
         }
@@ -149,9 +184,22 @@ impl Key {
         Key { figure, ..self }
     }
 
-    /// Puts the figure into the charts. The first one has room for nine besides the experiments.
-    const fn main(self) -> Key {
+    /// Puts the figure into a chart. The first one has room for nine besides the experiments.
+    pub const fn main(self) -> Key {
         Key { is_main: true, ..self }
+    }
+
+    /// Names the kind of work for a reader who has not seen the loads yet.
+    fn work(self) -> &'static str {
+        match (self.experiment, self.load.unwrap_or_default()) {
+            (ONE_HOST, "large") => "large writes",
+            (ONE_HOST, _) => "small writes from many producers",
+            (READS, "warm") => "reads from memory",
+            (READS, _) => "replays of old records",
+            (_, "busy") => "writes beside busy cores",
+            (_, "both") => "writes beside lagging consumers",
+            _ => LONE_WRITES,
+        }
     }
 
     fn device_use(self, source: &ExperimentFigures) -> DeviceUse {
@@ -175,6 +223,7 @@ pub fn load_label<'a>(experiment: &str, load: &'a str) -> &'a str {
         (ONE_HOST, "fleet") => "single records from thousands of producers",
         (ONE_HOST, "tls") => "single records with TLS on two shards",
         (READS, "replay") => "a replay of many partitions",
+        (READS, "replay-tls") => "a replay with TLS",
         (READS, "restarted") => "reads from disk after a restart",
         (READS, "warm") => "reads from memory",
         (READS, "cold") => "reads from disk",
@@ -182,6 +231,7 @@ pub fn load_label<'a>(experiment: &str, load: &'a str) -> &'a str {
         (READS, "fanout") => "many consumers",
         (READS, "wide") => "a consumer of many partitions",
         (CATCH_UP, "producer") => "a lone producer",
+        (CATCH_UP, "busy") => "a producer beside busy cores",
         (CATCH_UP, "consumers") => "lagging consumers alone",
         (CATCH_UP, "both") => "lagging consumers and a producer",
         _ => load,

@@ -18,6 +18,7 @@ mod loads;
 mod pauses;
 mod ratio;
 mod ratios;
+mod replay;
 mod row;
 mod setup;
 
@@ -90,6 +91,7 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     page.paragraph(&setup::contenders(runs, &contender::MAIN));
     loads::throughput(&mut page, scope);
     loads::costs(&mut page, scope);
+    replay::section(&mut page, scope);
     experiments::sections(&mut page, scope);
     loads::catching_up(&mut page, scope);
     kafka::section(&mut page, scope);

@@ -5,7 +5,7 @@ use itertools::Itertools;
 use super::contender::Pair;
 use super::row::{Row, Scope};
 use super::setup;
-use crate::report::intervals::{Group, Mark, RatioChart, RatioLine};
+use crate::report::intervals::{Gap, Group, Mark, RatioChart, RatioLine};
 
 /// The figures from which a group of lines is selected.
 pub struct Comparison {
@@ -77,10 +77,10 @@ impl Comparison {
         Group { heading: self.heading, lines }
     }
 
-    fn mark(&self, rows: &[Row], label: &str) -> Option<Mark> {
-        let row = rows.iter().find(|row| row.label == label)?;
-        let ratio = row.ratio(self.pair)?;
+    fn mark(&self, rows: &[Row], label: &str) -> Result<Mark, Gap> {
+        let row = rows.iter().find(|row| row.label == label).ok_or(Gap::NotMeasured)?;
+        let ratio = row.ratio(self.pair).ok_or(Gap::NoVerdict)?;
         let is_paused = row.is_paused(self.pair.one) || row.is_paused(self.pair.other);
-        Some(Mark { ratio: ratio.spread, verdict: ratio.verdict, is_paused })
+        Ok(Mark { ratio: ratio.spread, verdict: ratio.verdict, is_paused })
     }
 }

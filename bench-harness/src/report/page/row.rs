@@ -49,6 +49,8 @@ pub struct Rounds {
 #[derive(Clone, Default)]
 pub struct Row<'a> {
     pub label: String,
+    /// The kind of work that the figure is of, in plain words.
+    pub work: &'static str,
     /// Whether a chart shows the figure.
     pub is_main: bool,
     pub device: DeviceUse,
@@ -195,6 +197,16 @@ impl Row<'_> {
     /// Whether a contender took part.
     pub fn has(&self, contender: Contender) -> bool {
         self.figures_of(contender).next().is_some()
+    }
+
+    /// Whether the row is a throughput that the device's limit sets for all these contenders, so
+    /// that it cannot tell them apart.
+    pub fn is_set_by_device(&self, contenders: &[Contender]) -> bool {
+        let present = contenders.iter().filter_map(|contender| self.recorded_as(*contender));
+        let medians = present.filter_map(|contender| Some((contender, self.median(contender)?)));
+        let at_limit = medians.map(|(contender, median)| self.device.is_reached(contender, median));
+        let at_limit = at_limit.collect_vec();
+        1 < at_limit.len() && !at_limit.contains(&false)
     }
 
     /// Counts the configurations of plain files that took part.

@@ -1,6 +1,7 @@
 //! How long does a producer wait beside consumers that catch up, and what does it cost them?
 //!
-//! The loads are `producer`, `consumers` and `both`. The report's main tables show only `both`.
+//! The loads are `producer`, `consumers`, `both`, and `busy`, which is the producer beside a loop on
+//! every core.
 //!
 //! # Figures
 //!
@@ -20,6 +21,7 @@ use std::time::Duration;
 use super::{FETCH_BYTES, FEW_PARTITIONS, Load, MB, Reading, prepare};
 use crate::cell::{Context, Experiment, Mode};
 use crate::engines::server::SHARDS;
+use crate::experiments::busy_cores;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::loads::alternation::{self, Rounds};
 use crate::experiments::loads::contender::{Cores, Launch, SERVER_SHARDS};
@@ -35,12 +37,12 @@ use turn::{Clients, Turn};
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
     name: "catch-up",
-    question: "How long does a producer wait beside consumers that catch up?",
+    question: "How long does a producer wait beside busy cores, or consumers that catch up?",
     parameters: PARAMETERS,
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 3, normal: 240, full: 1600 },
+    seconds: Scaled { quick: 3, normal: 300, full: 2000 },
     run,
 };
 
@@ -71,15 +73,19 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     notes(context, recorder);
     let producer = producer(context);
     let consumers = consumers(context);
-    let both = Clients { producer: Some(&producer), consumers: Some(&consumers) };
-    // The two loads of the appendix get half the time.
+    let both = Clients { producer: Some(&producer), consumers: Some(&consumers), busy_cores: &[] };
+    // The other loads get half the time.
     let shorter = |plan: &Plan| Plan { counted: plan.counted / 2, ..plan.clone() };
     let lone_producer = shorter(&producer);
     let lone_consumers = Load { producers: shorter(&consumers.producers), ..consumers.clone() };
-    let few_rounds = Rounds::of_further_load(context, "turns");
+    let alone = Clients { producer: Some(&lone_producer), consumers: None, ..both };
+    let reading = Clients { producer: None, consumers: Some(&lone_consumers), ..both };
+    // Busy cores would also delay the process that models a second disk.
+    let on_first_disk = Rounds::on_first_disk(context, "turns");
     let loads = [
-        ("producer", Clients { producer: Some(&lone_producer), consumers: None }, few_rounds),
-        ("consumers", Clients { producer: None, consumers: Some(&lone_consumers) }, few_rounds),
+        ("producer", alone, on_first_disk),
+        ("busy", Clients { busy_cores: &cores.all, ..alone }, on_first_disk),
+        ("consumers", reading, Rounds::of_further_load(context, "turns")),
         ("both", both, Rounds::of_main_load(context, "turns")),
     ];
 
@@ -161,9 +167,10 @@ fn notes(context: &Context, recorder: &mut Recorder) {
          partition from the page cache, and starts again.",
         number("stored_bytes") / MB,
     ));
+    recorder.note(busy_cores::METHOD);
     recorder.note(&format!(
         "Each server has one core. A turn of the producer beside the consumers lasts {} s after a \
-         lead-in, and a turn of either alone half as long.",
+         lead-in, and any other turn half as long.",
         f64_of(number("turn_ms")) / 1e3,
     ));
     if context.appendix.is_measured() {

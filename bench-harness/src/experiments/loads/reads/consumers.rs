@@ -10,6 +10,7 @@ use uringlog::format::batch::{BatchHeader, HEADER_BYTES};
 
 use super::session::{Position, Session};
 use super::{Load, Reading};
+use crate::engines::server::Server;
 use crate::experiments::load::due_at;
 use crate::failure::ExperimentError;
 use crate::measure::usize_of;
@@ -43,21 +44,22 @@ impl Consumed {
 impl Consumer {
     /// Connects the load's consumer with this number.
     pub async fn open(
-        address: &str,
+        server: &Server,
         topic: &str,
         load: &Load,
         number: i32,
     ) -> Result<Consumer, ExperimentError> {
         let first = number * load.partitions_each % load.producers.partitions;
         let partitions = first..first + load.partitions_each;
+        let certificate = load.producers.certificate.as_ref();
         let (mut session, ends) =
-            Session::open(address, topic, partitions, load.fetch_bytes).await?;
+            Session::open(server, certificate, topic, partitions, load.fetch_bytes).await?;
         let mut offsets = HashMap::new();
         for Position { partition, offset: end } in ends {
             let offset = match load.reading {
                 Reading::AtTail => end,
                 Reading::Replay { offsets_each } => i64::from(partition) * offsets_each,
-                Reading::Repeatedly | Reading::OnceCold => 0,
+                Reading::Repeatedly | Reading::OnceCold | Reading::Start { .. } => 0,
             };
             session.seek(Position { partition, offset });
             offsets.insert(partition, offset);
@@ -134,6 +136,7 @@ impl Consumer {
         match self.reading {
             Reading::Replay { offsets_each } => i64::from(fetched.partition + 1) * offsets_each,
             Reading::Repeatedly | Reading::OnceCold => fetched.high_watermark,
+            Reading::Start { offsets } => offsets,
             Reading::AtTail => i64::MAX,
         }
     }
@@ -143,7 +146,7 @@ impl Consumer {
         if next < self.end_of(fetched) {
             self.session.seek(Position { partition, offset: next });
             self.offsets.insert(partition, next);
-        } else if self.reading == Reading::Repeatedly {
+        } else if let Reading::Repeatedly | Reading::Start { .. } = self.reading {
             self.session.seek(Position { partition, offset: 0 });
             self.offsets.insert(partition, 0);
         } else {

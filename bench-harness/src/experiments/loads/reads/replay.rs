@@ -1,77 +1,99 @@
-//! The load `replay`: the consumers of a group read old records of many partitions, whose segments
-//! are full.
+//! The loads `replay` and `replay-tls`: the consumers of a group read old records of many
+//! partitions, whose segments are full.
 //!
 //! One segment is written, and every partition of every server gets a link to it. Linked files
 //! share their page cache, so each partition is read in another range of offsets.
 
-use std::{fs, io};
+use std::fs;
+use std::path::PathBuf;
 
 use uringlog::now;
 
-use super::{FETCH_BYTES, Load, Reading};
+use super::{FETCH_BYTES, Load, Reading, SMALL_FETCH_BYTES};
 use crate::aged::History;
-use crate::cell::Context;
+use crate::cell::{Context, EngineName};
+use crate::engines::server::tls::Certificate;
+use crate::engines::server::{URING_COPY, URING_SPLICE};
 use crate::experiments::load::{Kind, Plan};
-use crate::experiments::loads::contender::Cores;
-use crate::experiments::loads::steady::Servers;
+use crate::experiments::loads::setup::Setup;
 use crate::experiments::page_cache::sync_file_system;
-use crate::failure::{DoingTo, ExperimentError};
+use crate::failure::{Doing, DoingTo, ExperimentError};
 
 pub const NAME: &str = "replay";
+pub const WITH_TLS: &str = "replay-tls";
 pub const CONSUMERS: i32 = 6;
 const VALUE_BYTES: usize = 4000;
+
+const THROUGH_PAGE_CACHE: (&str, &str) = ("uringlog.reads", "splice");
+const SPLICE: Setup =
+    Setup { name: URING_SPLICE, engine: EngineName::Uring, settings: &[THROUGH_PAGE_CACHE] };
+const COPY: Setup = Setup {
+    name: URING_COPY,
+    engine: EngineName::Uring,
+    settings: &[THROUGH_PAGE_CACHE, ("uringlog.splice.bytes.min", "2147483647")],
+};
 
 pub fn partitions(context: &Context) -> i32 {
     CONSUMERS * context.parameters.small("replay_partitions_each")
 }
 
-pub fn load(context: &Context) -> Load {
+/// Returns the load [`NAME`] or [`WITH_TLS`].
+///
+/// # Errors
+/// Fails if the file system has no hard links, or if no certificate can be made.
+pub fn load(context: &Context, name: &'static str) -> Result<Load, ExperimentError> {
+    check_links(context)?;
+    let certificate = (name == WITH_TLS).then(|| Certificate::create(&context.folder));
+    let certificate = certificate.transpose()?;
     let partitions = partitions(context);
     let offsets_each = history(context).segment_batches.cast_signed() / i64::from(partitions);
-    Load {
-        name: NAME,
+    Ok(Load {
+        name,
         reading: Reading::Replay { offsets_each },
-        producers: Plan { partitions, ..Plan::new(Kind::Produce, "", NAME) },
+        producers: Plan { partitions, certificate, ..Plan::new(Kind::Produce, "", NAME) },
         consumers: CONSUMERS,
         partitions_each: partitions / CONSUMERS,
         fetch_bytes: FETCH_BYTES,
+    })
+}
+
+/// Returns the further servers that show what direct reads and splice gain. With TLS nothing is
+/// spliced. A second disk is a slow one, on which the default reads through the page cache too.
+pub fn variants(context: &Context, load: &Load) -> &'static [Setup] {
+    if !context.engines.contains(&EngineName::Uring) || !context.appendix.is_measured() {
+        &[]
+    } else if load.name == WITH_TLS {
+        &[COPY]
+    } else {
+        &[SPLICE, COPY]
     }
 }
 
-/// Fails if the file system under test has no hard links.
-pub fn check_links(context: &Context) -> io::Result<()> {
-    let folder = tempfile::tempdir_in(&context.folder)?;
-    let original = folder.path().join("original");
-    fs::write(&original, [])?;
-    fs::hard_link(original, folder.path().join("link"))
+/// Returns the load that warms Kafka up, if `load` is a replay. Java compiles a method after a
+/// certain number of calls, which small fetches from memory reach soonest.
+pub fn warm_up(load: &Load) -> Option<Load> {
+    let Reading::Replay { offsets_each } = load.reading else { return None };
+    let reading = Reading::Start { offsets: offsets_each };
+    Some(Load { reading, fetch_bytes: SMALL_FETCH_BYTES, ..load.clone() })
 }
 
-/// Gives the servers the load's topic. They are restarted for that, and so returned.
-pub fn prepare(
-    context: &Context,
-    cores: &Cores,
-    servers: Servers,
-    load: &Load,
-) -> Result<Servers, ExperimentError> {
-    let plan = &load.producers;
+/// Writes the segment, and links it into the folders of partitions whose servers are stopped.
+pub fn store(context: &Context, folders: &[PathBuf]) -> Result<(), ExperimentError> {
     let history = history(context);
-    let original = context.folder.join(NAME);
+    let original = context.folder.join("original");
     fs::create_dir(&original).doing_to("make the folder", &original)?;
     history.write(&original).doing_to("write", &original)?;
-    let mut folders = Vec::new();
-    for entrant in servers.entrants() {
-        entrant.create_topic(context, plan)?;
-        folders.extend(entrant.folders(plan));
-    }
-
-    servers.stop()?;
     for folder in folders {
-        history.link(&original, &folder).doing_to("link segments into", &folder)?;
+        history.link(&original, folder).doing_to("link segments into", folder)?;
     }
-    sync_file_system(&context.folder)?;
-    let servers = Servers::start_again(context, cores)?;
-    servers.entrants().iter().try_for_each(|entrant| entrant.await_topic(context, plan))?;
-    Ok(servers)
+    sync_file_system(&context.folder)
+}
+
+fn check_links(context: &Context) -> Result<(), ExperimentError> {
+    let folder = tempfile::tempdir_in(&context.folder).doing("make a folder")?;
+    let original = folder.path().join("original");
+    fs::write(&original, []).doing_to("write", &original)?;
+    fs::hard_link(original, folder.path().join("link")).doing("make a hard link")
 }
 
 fn history(context: &Context) -> History {

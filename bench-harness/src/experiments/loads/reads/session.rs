@@ -8,6 +8,8 @@ use uringlog::units::ByteCount;
 use uringlog::wire::versions::api;
 use uringlog::wire::write::Writer;
 
+use crate::engines::server::Server;
+use crate::engines::server::tls::Certificate;
 use crate::experiments::load::socket::Socket;
 use crate::failure::ExperimentError;
 
@@ -42,15 +44,18 @@ pub struct Position {
 
 impl Session {
     /// Makes a session, and returns it with the ends of its partitions. The caller has to
-    /// [`seek`](Session::seek) in each of them.
+    /// [`seek`](Session::seek) in each of them. With a certificate it fetches over TLS.
     pub async fn open(
-        address: &str,
+        server: &Server,
+        certificate: Option<&Certificate>,
         topic: &str,
         partitions: Range<i32>,
         fetch_bytes: i32,
     ) -> Result<(Session, Vec<Position>), ExperimentError> {
-        let connection = Connection::open(address, &ConnectionOptions::default()).await?;
-        let socket = Socket::open(address, None).await?;
+        let connection = Connection::open(&server.address, &ConnectionOptions::default()).await?;
+        let security = certificate.map(Certificate::client_security).transpose()?;
+        let tls = security.and_then(|security| security.tls());
+        let socket = Socket::open(server.address_for(certificate), tls.as_deref()).await?;
         let moved = partitions.map(|partition| Position { partition, offset: 0 }).collect();
         let topic = topic.to_owned();
         // The first response is wanted only for its high watermarks.

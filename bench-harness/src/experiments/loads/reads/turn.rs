@@ -57,14 +57,14 @@ impl Turn {
         let plan = Plan { bootstrap: server.address.clone(), topic, ..load.producers.clone() };
         server.resume()?;
         let turn = block_on(async {
-            let open = |number| Consumer::open(&plan.bootstrap, &plan.topic, load, number);
+            let open = |number| Consumer::open(server, &plan.topic, load, number);
             let mut consumers = try_join_all((0..load.consumers).map(open)).await?;
             settle(context, slice::from_ref(server))?;
             for folder in entrant.folders(&load.producers) {
                 match load.reading {
                     Reading::Repeatedly => page_cache::load_logs(&folder)?,
                     Reading::OnceCold | Reading::Replay { .. } => page_cache::drop_folder(&folder)?,
-                    Reading::AtTail => {}
+                    Reading::AtTail | Reading::Start { .. } => {}
                 }
             }
             let consumed = RefCell::new(Consumed::new(SystemTime::now() + plan.warm_up));
@@ -95,15 +95,17 @@ impl Turn {
         let compilers = self.spent(|clocks| clocks.compilers);
         let harness = self.spent(|clocks| clocks.harness);
         let server = (self.spent(|clocks| clocks.server) - compilers).max(0.0);
-        let machine = (self.spent(|clocks| clocks.machine) - harness - compilers).max(0.0);
+        // On loopback, the client's core may pay for work that another server does itself.
+        let total = (self.spent(|clocks| clocks.machine) - compilers).max(0.0);
+        let responses = f64_of(*responses.max(&1));
         let gigabytes = f64_of(*bytes.max(&1)) / 1e9;
         let read_bytes = self.after.read_bytes.saturating_sub(self.before.read_bytes);
         recorder.figure("throughput", f64_of(*bytes) / seconds, unit::BYTES_PER_SECOND);
         recorder.figure("cpu_per_gb", server / gigabytes, unit::CPU_SECONDS_PER_GB);
-        recorder.figure("machine_cpu_per_gb", machine / gigabytes, unit::CPU_SECONDS_PER_GB);
-        recorder.figure("cpu_per_response", server * 1e9 / f64_of(*responses.max(&1)), unit::NS);
+        recorder.figure("total_cpu_per_gb", total / gigabytes, unit::CPU_SECONDS_PER_GB);
+        recorder.figure("cpu_per_response", server * 1e9 / responses, unit::NS);
+        recorder.figure("total_cpu_per_response", total * 1e9 / responses, unit::NS);
         recorder.figure("server_busy", server / seconds, unit::RATIO);
-        recorder.figure("machine_busy", machine / seconds, unit::RATIO);
         recorder.figure("generator_busy", harness / seconds, unit::RATIO);
         recorder.figure("memory", self.memory, MEMORY);
         recorder.figure("consumed_batches", *batches, unit::COUNT.told());
@@ -144,7 +146,7 @@ async fn until_end(
 ) -> Result<(), ExperimentError> {
     match load.reading {
         Reading::OnceCold | Reading::Replay { .. } => wait_until(context, || false).await,
-        Reading::Repeatedly => {
+        Reading::Repeatedly | Reading::Start { .. } => {
             let end = Instant::now() + Duration::from_millis(context.parameters.number("turn_ms"));
             wait_until(context, || end <= Instant::now()).await
         }

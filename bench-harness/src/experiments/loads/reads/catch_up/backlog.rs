@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime};
 
 use crate::cell::Context;
 use crate::engines::files;
-use crate::engines::server::block_on;
+use crate::engines::server::{Server, block_on};
 use crate::experiments::loads::reads::Load;
 use crate::experiments::loads::reads::consumers::{Consumed, Consumer};
 use crate::experiments::loads::reads::turn::wait_until;
@@ -19,7 +19,7 @@ use crate::measure::f64_of;
 /// The stored records of one partition.
 pub struct Backlog<'a> {
     load: &'a Load,
-    address: String,
+    server: &'a Server,
     topic: String,
     partition: i32,
     folder: PathBuf,
@@ -36,21 +36,21 @@ pub struct Received {
 impl<'a> Backlog<'a> {
     /// Syncs the partition's files, and drops them from the page cache.
     pub fn cold(
-        entrant: &Entrant<'_>,
+        entrant: &Entrant<'a>,
         load: &'a Load,
         partition: i32,
     ) -> Result<Backlog<'a>, ExperimentError> {
         let topic = entrant.topic(&load.producers);
         let folder = entrant.server.data.join(format!("{topic}-{partition}"));
         page_cache::drop_folder(&folder)?;
-        Ok(Backlog { load, address: entrant.server.address.clone(), topic, partition, folder })
+        Ok(Backlog { load, server: entrant.server, topic, partition, folder })
     }
 
     /// Consumes for the lead-in and the counted time of the load's plan.
     pub fn consume(&self, context: &Context) -> Result<Received, ExperimentError> {
         block_on(async {
             let mut consumer =
-                Consumer::open(&self.address, &self.topic, self.load, self.partition).await?;
+                Consumer::open(self.server, &self.topic, self.load, self.partition).await?;
             let consumed = RefCell::new(Consumed::new(SystemTime::now()));
             let received = tokio::select! {
                 failed = self.read_forever(&mut consumer, &consumed) => match failed? {},

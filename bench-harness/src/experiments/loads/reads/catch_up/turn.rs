@@ -7,6 +7,7 @@ use uringlog::ring::affinity::allowed_cores;
 
 use super::backlog::{Backlog, Received};
 use crate::cell::Context;
+use crate::experiments::busy_cores::BusyCores;
 use crate::experiments::device::{self, Meter, Traffic};
 use crate::experiments::load::{Measured, Plan};
 use crate::experiments::loads::contender::compiler_cpu;
@@ -27,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Clients<'a> {
     pub producer: Option<&'a Plan>,
     pub consumers: Option<&'a Load>,
+    /// The cores that another program keeps busy meanwhile.
+    pub busy_cores: &'a [usize],
 }
 
 /// The work of the clients, and its cost.
@@ -67,7 +70,9 @@ impl Turn {
         let compilers_before = compiler_cpu(server);
         let read_before = page_cache::device_bytes_of(server.pid());
         let meter = Meter::start(&context.folder);
+        let busy_cores = BusyCores::start(clients.busy_cores)?;
         let served = run_clients(context, entrant, clients.producer, &backlogs)?;
+        drop(busy_cores);
         await_read_ahead(context)?;
         entrant.settle(context)?;
         server.pause()?;

@@ -472,7 +472,7 @@ fn ready_address(line: &str) -> Option<&str> {
 fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, ExperimentError> {
     let Place { mode, folder, log, .. } = place;
     let script = script(KAFKA_SCRIPT)?;
-    // A folder that was used before keeps the port in its properties.
+    // A folder that was used before keeps the ports in its properties.
     let properties = fs::read_to_string(folder.join("server.properties")).ok();
     let port = match properties.as_deref().and_then(port_of) {
         Some(port) => port,
@@ -509,7 +509,11 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
     let pid = fs::read_to_string(folder.join("pid")).unwrap_or_default();
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| failed("it left no process number"))?;
-    Ok(place.server(address, Process::Kafka { pid, folder: folder.into() }))
+    let mut server = place.server(address, Process::Kafka { pid, folder: folder.into() });
+    if let Some(properties) = &properties {
+        server.tls_address = tls::address_in(properties).map(str::to_owned);
+    }
+    Ok(server)
 }
 
 /// Finds a script by its path within the project. The search goes upwards from the program, then
@@ -607,10 +611,13 @@ mod tests {
     }
 
     #[test]
-    fn a_used_folder_tells_its_port() {
+    fn a_used_folder_tells_its_ports() {
         let properties = "node.id=1\nadvertised.listeners=PLAINTEXT://127.0.0.1:40123\nx=y\n";
         assert_eq!(port_of(properties), Some(40_123));
         assert_eq!(port_of("node.id=1\n"), None);
+        let with_tls =
+            format!("{properties}listeners=PLAINTEXT://a:1,SSL://b:2,CONTROLLER://c:3\n");
+        assert_eq!((tls::address_in(properties), tls::address_in(&with_tls)), (None, Some("b:2")));
     }
 
     #[test]

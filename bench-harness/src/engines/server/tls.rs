@@ -99,3 +99,9 @@ impl<'a> TlsListener<'a> {
         settings.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 }
+
+/// Returns the address that [`TlsListener::of_kafka`] has left in a broker's properties.
+pub(super) fn address_in(properties: &str) -> Option<&str> {
+    let (_, rest) = properties.split_once(",SSL://")?;
+    rest.split(',').next()
+}

@@ -122,6 +122,12 @@ impl Context {
         Context { mode: Some(mode), ..self.clone() }
     }
 
+    /// Whether this is the first disk of a comparison, or any disk of another run. A comparison
+    /// measures its appendix only there.
+    pub fn is_on_first_disk(&self) -> bool {
+        self.appendix.is_measured()
+    }
+
     /// Returns a file name that consists of `name` and the cell's engine, mode, file system and
     /// round.
     pub fn file_name(&self, name: &str) -> String {

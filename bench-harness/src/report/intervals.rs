@@ -144,11 +144,11 @@ impl RatioChart {
         svg.finish(&self.title, bottom)
     }
 
-    pub fn lines(&self) -> impl Iterator<Item = &RatioLine> {
+    fn lines(&self) -> impl Iterator<Item = &RatioLine> {
         self.groups.iter().flat_map(|group| &group.lines)
     }
 
-    pub fn marks(&self) -> impl Iterator<Item = &Mark> {
+    fn marks(&self) -> impl Iterator<Item = &Mark> {
         self.lines().flat_map(|line| line.marks.iter().flatten())
     }
 

@@ -45,7 +45,7 @@ pub struct Cell {
     pub appendix: Appendix,
     /// Whether this round is among them.
     pub is_round_of_appendix: bool,
-    /// A copy of [`Choice::seconds`].
+    /// [`Choice::seconds`], less the time of an appendix that is not measured.
     pub seconds: Option<u64>,
 }
 
@@ -86,6 +86,9 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
                 Appendix::Rounds(_) if 0 < file_system => Appendix::Rounds(0),
                 chosen => chosen,
             };
+            // The appendix takes about a third of a cell's time.
+            let thirds = if appendix.is_measured() { 3 } else { 2 };
+            let seconds = choice.seconds.map(|seconds| (seconds * thirds).div_ceil(3));
             let is_round_of_appendix = appendix.has_round(round, choice.rounds);
             let takes_part = |engine: &EngineName| engine.is_main() || is_round_of_appendix;
             let mut present = engines.clone();
@@ -100,7 +103,7 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
                     round,
                     appendix,
                     is_round_of_appendix,
-                    seconds: choice.seconds,
+                    seconds,
                 });
             }
         }

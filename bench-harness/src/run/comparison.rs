@@ -35,9 +35,9 @@ pub const PARTS: [Part; 7] = [
     Part { experiment: "sparse-index", engines: OURS, rounds: Rounds::Cells, seconds: 1 },
     Part { experiment: "retention", engines: OURS, rounds: Rounds::Cells, seconds: 7 },
     Part { experiment: "device-limit", engines: &[], rounds: Rounds::Turns, seconds: 30 },
-    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 600 },
-    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 220 },
-    Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 330 },
+    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 560 },
+    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 330 },
+    Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 420 },
 ];
 
 /// The default number of rounds for each result of the report's main tables.

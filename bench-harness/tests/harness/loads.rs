@@ -462,7 +462,7 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
 fn every_turn_of_a_replay_has_a_new_server_with_a_full_page_cache() {
     let folder = folder();
     let out = folder.path().join("out");
-    let set = ["load=replay", "replay_segment_bytes=8000000", "turns=2"];
+    let set = ["load=replay", "turns=2"];
     let text = succeed(&out, &["reads", "--quick", "--engines", "plain-direct"], &set);
     if text.contains("a replay has free memory") {
         assert!(whole_report(&out).contains("no memory limit could be set"));

@@ -103,21 +103,21 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
     for (factor, answer, counts, cell) in [
         (
             2.0,
-            "**io_uring beats ordinary system calls at small writes from many producers and large \
-             writes**. Its largest gain is 2×, in the ",
+            "io_uring is faster at small writes from many producers and large \
+             writes.** Its largest gain is 2×, in the ",
             "**better in 5 and worse in 0** of 5",
             "better: **2×** (2 to 2)",
         ),
         (
             0.5,
-            "; it loses at small writes from many producers and large writes. Its largest loss is 2×",
+            ".** It loses at small writes from many producers and large writes. Its largest loss is 2×",
             "**better in 0 and worse in 5** of 5",
             "worse: **0.5×** (0.5 to 0.5)",
         ),
         (
             1.05,
-            "**io_uring is nowhere simply better than ordinary system calls**; it makes no clear \
-             difference to small writes from many producers and large writes. The opponent",
+            "**Compared with ordinary system calls, io_uring has no clear gain.** It makes no \
+             clear difference to small writes from many producers and large writes. The opponent",
             "(5 level, 0 undecided).\n",
             "level: 1.05× (1.05 to 1.05)",
         ),
@@ -126,6 +126,18 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
         let of_cost = format!("| 4 kB batches, CPU per batch | {cell} |");
         check(&ring_against_plain_files(factor), &[answer, counts, &of_rate, &of_cost]);
     }
+}
+
+#[test]
+fn a_gain_in_cpu_time_alone_is_not_called_faster() {
+    let mut all = ring_against_plain_files(1.0);
+    scale(&mut all, 0.5, |figure| {
+        let is_keyed = figure["parameters"]["load"] == "keyed";
+        figure["engine"] == "uring" && figure["figure"] == "cpu_per_batch" && is_keyed
+    });
+    let answer = "io_uring saves CPU time at small writes from many producers.** It makes no clear \
+        difference to large writes. Its largest gain is 2×, in the CPU time for 4 kB batches on";
+    check(&all, &[answer]);
 }
 
 fn picture(figures: &[Value], name: &str) -> String {
@@ -286,8 +298,8 @@ fn the_first_chart_has_fixed_rows_and_the_counts_have_those_of_the_tables() {
         ["**better in 4 and worse in 1** of 5", "worse in *1 MB batches, throughput* (4×)."];
     let page = check(&all, &parts);
     let blocks = Vec::from_iter(page.split("\n\n"));
-    let answer = "**io_uring beats ordinary system calls at small writes from many producers**; it \
-        both gains and loses at large writes.";
+    let answer = "**Compared with ordinary system calls, io_uring is faster at small writes from \
+        many producers.** It both gains and loses at large writes.";
     assert!(blocks[1].starts_with(answer), "{page}");
     let loss = "Its largest loss is 4×, in the throughput of 1 MB batches on the xfs disk.";
     assert!(blocks[1].contains(loss), "{page}");
@@ -459,7 +471,7 @@ fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model()
     put(&path, machine.to_string());
 
     let of_image = page(run.path());
-    assert!(of_image.contains("; it both gains and loses at small writes"), "{of_image}");
+    assert!(of_image.contains(" It both gains and loses at small writes"), "{of_image}");
     assert!(of_image.contains(" on the image loop device. The opponent"), "{of_image}");
     assert!(of_image.contains("the xfs disk, io_uring is **better in 5"), "{of_image}");
     assert!(of_image.contains("the image loop device, io_uring is **better in 0"), "{of_image}");

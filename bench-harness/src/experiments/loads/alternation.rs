@@ -28,7 +28,7 @@ impl Rounds {
 
     /// Like [`Rounds::of_main_load`], for a load that a second disk would add nothing to.
     pub fn on_first_disk(context: &Context, parameter: &str) -> Rounds {
-        if context.appendix.is_measured() {
+        if context.is_on_first_disk() {
             Rounds::of_main_load(context, parameter)
         } else {
             Rounds::alike(0)

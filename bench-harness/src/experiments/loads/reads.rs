@@ -54,7 +54,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 5, normal: 300, full: 1500 },
+    seconds: Scaled { quick: 10, normal: 450, full: 1800 },
     run,
 };
 
@@ -90,7 +90,7 @@ const PARAMETERS: &[Parameter] = &[
     number("replay_partitions_each", scaled(2, 16, 16), 1..=1000, "", "of six consumers"),
     number(
         "replay_segment_bytes",
-        scaled(COLD_BYTES_MIN, 1 << 30, 1 << 30),
+        scaled(8 * MB, 1 << 30, 1 << 30),
         MB..=1 << 30,
         "bytes",
         "of each partition's full segment, and of a turn",
@@ -303,7 +303,7 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         "In *replay*, {} consumers divide {} partitions among them as a group does, though without \
          a coordinator. Each partition has a sealed segment of {} MB in batches of 4 kB. These \
          segments are links to one file, so each partition is read in another part, once and from \
-         the device.",
+         the device. *With TLS*, they speak TLS 1.3, and the server still has one core.",
         replay::CONSUMERS,
         replay::partitions(context),
         number("replay_segment_bytes") / MB,

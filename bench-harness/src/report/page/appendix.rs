@@ -133,7 +133,7 @@ fn loads(page: &mut Page, scope: Scope) {
     let sections: [(&str, &str, &[&[Key]]); 4] = [
         ("Writes", keys::ONE_HOST, &[&keys::WRITES, &ABOUT_WRITES]),
         ("Reads", keys::READS, &[&keys::REPLAYS, &keys::READING, &ABOUT_REPLAYS, &ABOUT_READS]),
-        ("A lone producer", keys::CATCH_UP, &[&keys::CATCHING_UP, &ABOUT_CATCHING_UP]),
+        ("A producer and other work", keys::CATCH_UP, &[&keys::CATCHING_UP, &ABOUT_CATCHING_UP]),
         ("Three brokers", keys::CLUSTER, &[&keys::THREE_BROKERS, &ABOUT_THREE_BROKERS]),
     ];
     for (title, experiment, lists) in sections {

@@ -32,7 +32,7 @@ impl<'a> Finding<'a> {
     }
 }
 
-/// Returns the report's first sentence, which names every kind of work once.
+/// Returns the report's first sentences, which name every kind of work once.
 pub fn answer(findings: &[Finding]) -> String {
     if findings.iter().all(|finding| finding.verdict == Verdict::Undecided) {
         return "**The comparisons need more rounds to decide.**".to_owned();
@@ -46,21 +46,31 @@ pub fn answer(findings: &[Finding]) -> String {
         kinds.retain(|work| has(work, Verdict::Worse) == losses);
         kinds
     };
-    let gains = kinds_with(true, false);
-    let mut clauses = vec![match gains[..] {
-        [] => "**io_uring is nowhere simply better than ordinary system calls**".to_owned(),
-        _ => format!("**io_uring beats ordinary system calls at {}**", listed(&gains)),
-    }];
-    for (kinds, words) in [
-        (kinds_with(false, false), "it makes no clear difference to"),
-        (kinds_with(true, true), "it both gains and loses at"),
-        (kinds_with(false, true), "it loses at"),
-    ] {
+    let is_faster = |work: &&str| {
+        let mut gains = findings.iter().filter(|finding| finding.verdict == Verdict::Better);
+        gains.any(|finding| finding.row.work == *work && !finding.row.label.contains(", CPU"))
+    };
+    let (faster, cheaper): (Vec<_>, Vec<_>) =
+        kinds_with(true, false).into_iter().partition(is_faster);
+    let mut gains = Vec::new();
+    for (kinds, words) in [(faster, "is faster at"), (cheaper, "saves CPU time at")] {
         if !kinds.is_empty() {
-            clauses.push(format!("{words} {}", listed(&kinds)));
+            gains.push(format!("{words} {}", listed(&kinds)));
         }
     }
-    clauses.join("; ") + "."
+    let gains = if gains.is_empty() { "has no clear gain".into() } else { gains.join(", and ") };
+
+    let mut text = format!("**Compared with ordinary system calls, io_uring {gains}.**");
+    for (kinds, words) in [
+        (kinds_with(false, false), "It makes no clear difference to"),
+        (kinds_with(true, true), "It both gains and loses at"),
+        (kinds_with(false, true), "It loses at"),
+    ] {
+        if !kinds.is_empty() {
+            text += &format!(" {words} {}.", listed(&kinds));
+        }
+    }
+    text
 }
 
 /// Returns a sentence each for the largest gain and the largest loss, if there are any.

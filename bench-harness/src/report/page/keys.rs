@@ -19,6 +19,7 @@ pub const READS: &str = "reads";
 pub const CATCH_UP: &str = "catch-up";
 pub const CLUSTER: &str = "cluster";
 
+const OLD_RECORDS: &str = "reads of old records";
 pub const LONE_WRITES: &str = "the writes of a lone producer";
 
 /// The CPU time of the server's and the clients' cores, for a GB and for a response.
@@ -165,6 +166,11 @@ impl Key {
         if is_cold && device_reads.iter().any(|figure| figure.number() == Some(0.0)) {
             return Row::default();
         }
+        // The process of a modelled disk runs on the same cores, and a real disk has none.
+        let is_model = source.disk().is_some_and(|disk| disk.model.is_some());
+        if is_model && [TOTAL, TOTAL_EACH].contains(&self.figure) {
+            return Row::default();
+        }
         let mut row = source.row(self.label, self.figure, &of_load);
         row.is_main = self.is_main;
         row.work = self.work();
@@ -195,7 +201,8 @@ impl Key {
             (ONE_HOST, "large") => "large writes",
             (ONE_HOST, _) => "small writes from many producers",
             (READS, "warm") => "reads from memory",
-            (READS, _) => "replays of old records",
+            (READS, _) => OLD_RECORDS,
+            (_, "both") if self.figure == "throughput" => OLD_RECORDS,
             (_, "busy") => "writes beside busy cores",
             (_, "both") => "writes beside lagging consumers",
             _ => LONE_WRITES,

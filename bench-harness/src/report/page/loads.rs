@@ -21,8 +21,8 @@ pub fn throughput(page: &mut Page, scope: Scope) {
     ));
     if keys::TLS_CPU.row(scope).value().is_some() {
         page.paragraph(
-            "*TLS on two shards* has the first row's producers, and there a server may use two cores. \
-             On a machine that has no third, the load generator takes a part of them.",
+            "*TLS on two shards* has the first row's producers, and there a server may use two \
+             cores. On a machine that has no third, the load generator takes a part of them.",
         );
     }
     let mut all = Vec::new();
@@ -40,8 +40,8 @@ pub fn costs(page: &mut Page, scope: Scope) {
     page.heading("CPU and latency");
     if scope.experiment(keys::READS).is_some() {
         page.paragraph(
-            "*CPU with clients* adds the clients' core, because on loopback either side may pay for \
-             the same work.",
+            "*CPU with clients* adds the clients' core, because on loopback either side may pay \
+             for the same work.",
         );
     }
     for disk in scope.disks() {

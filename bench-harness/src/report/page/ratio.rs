@@ -8,7 +8,7 @@ use crate::stats::{Spread, median_interval};
 /// With fewer rounds, nothing is called better, worse or level.
 pub const ROUNDS_MIN: usize = 3;
 /// A smaller factor does not count as a difference, however narrow its interval is.
-const DIFFERENCE_MIN: f64 = 1.1;
+pub const DIFFERENCE_MIN: f64 = 1.1;
 /// A ratio whose interval reaches further than this factor from it is shown only as a range.
 const REACH_MAX: f64 = 1.3;
 

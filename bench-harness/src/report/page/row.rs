@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use itertools::Itertools;
+use itertools::{Itertools, MinMaxResult};
 use serde_json::Value;
 
 use super::contender::{BEST_PLAIN, Contender, OPPONENT, PLAIN_FILES, Pair};
 use super::device_use::DeviceUse;
-use super::ratio::Ratio;
+use super::ratio::{DIFFERENCE_MIN, Ratio};
 use crate::machine::FileSystem;
 use crate::record::{Better, Figure, Place};
 use crate::report::chart::{Scale, digits};
@@ -204,9 +204,14 @@ impl Row<'_> {
     pub fn is_set_by_device(&self, contenders: &[Contender]) -> bool {
         let present = contenders.iter().filter_map(|contender| self.recorded_as(*contender));
         let medians = present.filter_map(|contender| Some((contender, self.median(contender)?)));
-        let at_limit = medians.map(|(contender, median)| self.device.is_reached(contender, median));
-        let at_limit = at_limit.collect_vec();
-        1 < at_limit.len() && !at_limit.contains(&false)
+        let medians = medians.collect_vec();
+        let is_at_limit = |(contender, median): &_| self.device.is_reached(*contender, *median);
+        // A server that writes each byte twice reaches the limit with half the throughput.
+        let are_alike = match medians.iter().map(|(_, median)| *median).minmax() {
+            MinMaxResult::MinMax(least, most) => most < DIFFERENCE_MIN * least,
+            MinMaxResult::NoElements | MinMaxResult::OneElement(_) => false,
+        };
+        are_alike && medians.iter().all(is_at_limit)
     }
 
     /// Counts the configurations of plain files that took part.

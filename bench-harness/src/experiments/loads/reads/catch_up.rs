@@ -1,7 +1,7 @@
 //! How long does a producer wait beside consumers that catch up, and what does it cost them?
 //!
-//! The loads are `producer`, `consumers`, `both`, and `busy`, which is the producer beside a loop on
-//! every core.
+//! The loads are `producer`, `consumers`, `both`, and `busy`, which is the producer beside a loop
+//! on every core.
 //!
 //! # Figures
 //!

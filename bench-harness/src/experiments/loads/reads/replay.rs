@@ -58,9 +58,9 @@ pub fn load(context: &Context, name: &'static str) -> Result<Load, ExperimentErr
 }
 
 /// Returns the further servers that show what direct reads and splice gain. With TLS nothing is
-/// spliced. A second disk is a slow one, on which the default reads through the page cache too.
+/// spliced. They differ in the work of the CPU, so a second disk would add nothing.
 pub fn variants(context: &Context, load: &Load) -> &'static [Setup] {
-    if !context.engines.contains(&EngineName::Uring) || !context.appendix.is_measured() {
+    if !context.engines.contains(&EngineName::Uring) || !context.is_on_first_disk() {
         &[]
     } else if load.name == WITH_TLS {
         &[COPY]
@@ -69,12 +69,13 @@ pub fn variants(context: &Context, load: &Load) -> &'static [Setup] {
     }
 }
 
-/// Returns the load that warms Kafka up, if `load` is a replay. Java compiles a method after a
-/// certain number of calls, which small fetches from memory reach soonest.
-pub fn warm_up(load: &Load) -> Option<Load> {
+/// Returns the loads that warm Kafka up, if `load` is a replay. Java compiles a method after a
+/// certain number of calls, which small fetches from memory reach soonest. Large ones take other
+/// branches, so the two alternate.
+pub fn warm_up(load: &Load) -> Option<[Load; 2]> {
     let Reading::Replay { offsets_each } = load.reading else { return None };
-    let reading = Reading::Start { offsets: offsets_each };
-    Some(Load { reading, fetch_bytes: SMALL_FETCH_BYTES, ..load.clone() })
+    let large = Load { reading: Reading::Start { offsets: offsets_each }, ..load.clone() };
+    Some([Load { fetch_bytes: SMALL_FETCH_BYTES, ..large.clone() }, large])
 }
 
 /// Writes the segment, and links it into the folders of partitions whose servers are stopped.

@@ -83,9 +83,11 @@ impl Restarts<'_> {
         let entrant = Entrant { name: setup.name, server: &server };
         entrant.await_topic(context, &load.producers)?;
         if entrant.is_kafka() {
-            if let Some(warm_up) = replay::warm_up(load) {
-                let turn = || Ok(Turn::take(context, &entrant, &warm_up)?.compiler_share());
-                entrant.warm_up(context, cores, turn)?;
+            if let Some([small, large]) = replay::warm_up(load) {
+                entrant.warm_up(context, cores, || {
+                    Turn::take(context, &entrant, &small)?;
+                    Ok(Turn::take(context, &entrant, &large)?.compiler_share())
+                })?;
             }
             server.spread_over(cores.of_server())?;
         }

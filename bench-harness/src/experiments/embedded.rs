@@ -45,13 +45,11 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let remedy = "it needs `cargo build --release -p bench-embedded --features peers`";
         return Err(ExperimentError::Skipped(remedy.to_owned()));
     };
-    measure(context, recorder, Command::new(&program), &context.folder.join("idle"))?;
+    measure(context, recorder, &program, &context.folder.join("idle"), &[])?;
 
     recorder.vary("beside", "busy cores");
-    let mut appending = Command::new(&program);
-    appending.arg("--no-reads");
     let busy_cores = BusyCores::start(&allowed_cores())?;
-    measure(context, recorder, appending, &context.folder.join("busy"))?;
+    measure(context, recorder, &program, &context.folder.join("busy"), &["--no-reads"])?;
     drop(busy_cores);
 
     recorder.note(&format!(
@@ -73,12 +71,14 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
 fn measure(
     context: &Context,
     recorder: &mut Recorder,
-    mut command: Command,
+    program: &Path,
     folder: &Path,
+    options: &[&str],
 ) -> Result<(), ExperimentError> {
     let turns = context.parameters.number("turns");
     let seconds = context.parameters.number("turn_seconds");
-    command.arg("--out").arg(folder);
+    let mut command = Command::new(program);
+    command.arg("--out").arg(folder).args(options);
     command.arg(format!("--rounds={turns}")).arg(format!("--seconds={seconds}"));
     let status = command.stdout(Stdio::null()).status().doing("start bench-embedded")?;
     context.check()?;

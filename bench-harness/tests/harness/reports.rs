@@ -110,7 +110,8 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
         ),
         (
             0.5,
-            ".** It loses at small writes from many producers and large writes. Its largest loss is 2×",
+            ".** It loses at small writes from many producers and large writes. Its largest \
+             loss is 2×",
             "**better in 0 and worse in 5** of 5",
             "worse: **0.5×** (0.5 to 0.5)",
         ),

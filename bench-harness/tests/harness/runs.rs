@@ -224,7 +224,7 @@ fn a_run_that_was_cut_short_is_completed() {
     let torn = format!("noise.jsonl: damaged lines are dropped: {}\n", noise.lines().count() + 1);
     assert!(said(&output).contains(&torn), "{}", said(&output));
     assert!(!said(&output).contains("of the recorded lines"), "{}", said(&output));
-    assert!(said(&output).contains("cells to run: 1,"), "{}", said(&output));
+    assert!(said(&output).contains("cells to run: 1;"), "{}", said(&output));
     let state = json(&out.join("run.json"));
     assert_eq!(state["state"], "complete");
     assert_eq!(state["cells"].as_array().expect("cells").len(), 2);
@@ -315,7 +315,8 @@ fn the_figures_of_the_program_beside_the_harness_become_the_librarys_table() {
     amplification["value"] = 2.5.into();
     figures.push(amplification);
     let script = folder.path().join("bench-embedded");
-    let text = format!("#!/bin/sh\necho '{}' >\"$2/results.json\"\n", serde_json::json!(figures));
+    let figures = serde_json::json!(figures);
+    let text = format!("#!/bin/sh\nmkdir \"$2\"\necho '{figures}' >\"$2/results.json\"\n");
     fs::write(&script, text).expect("a file");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     fs::set_permissions(&script, mode).expect("it is ours");
@@ -324,6 +325,7 @@ fn the_figures_of_the_program_beside_the_harness_become_the_librarys_table() {
     let row = "| appends of 200 B, 64 writers, 1 log | 4,000/s (writes 2.5×) | 2,000/s | \
                8,000/s | better: **2×** (2 to 2) | worse: **0.5×** (0.5 to 0.5) |";
     assert!(report.contains(row), "{report}");
+    assert!(report.contains(&row.replace("| appends", "| beside busy cores, appends")), "{report}");
 }
 
 /// The broker once stayed behind, in a folder that was gone.

@@ -19,7 +19,7 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Compare io_uring with plain files on a disk, in about 30 minutes, and write one HTML file.
+    /// Compare io_uring with plain files on a disk, in about 25 minutes, and write one HTML file.
     Host(run::host::Options),
     /// Every experiment with the question that it answers, and what can be set.
     List,

@@ -35,13 +35,14 @@ pub const PARTS: [Part; 7] = [
     Part { experiment: "sparse-index", engines: OURS, rounds: Rounds::Cells, seconds: 1 },
     Part { experiment: "retention", engines: OURS, rounds: Rounds::Cells, seconds: 7 },
     Part { experiment: "device-limit", engines: &[], rounds: Rounds::Turns, seconds: 30 },
-    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 560 },
-    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 330 },
-    Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 420 },
+    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 540 },
+    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 300 },
+    Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 340 },
 ];
 
-/// The default number of rounds for each result of the report's main tables.
-const ROUNDS: u32 = 7;
+/// The default number of rounds for each result of the report's main tables. Five are the fewest
+/// for an interval with 90 % confidence, and six or seven only widen it.
+pub const ROUNDS: u32 = 5;
 /// The most rounds for a result that only the appendix shows.
 pub const APPENDIX_ROUNDS: u32 = 3;
 
@@ -77,7 +78,7 @@ pub struct Size {
     /// Rough figures in little time, to try the command.
     #[arg(long)]
     pub quick: bool,
-    /// How often each result of the main tables is measured [default: 7, or 1 with --quick].
+    /// How often each result of the main tables is measured [default: 5, or 1 with --quick].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: Option<u32>,
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::cells::Choice;
-use super::comparison::{APPENDIX_ROUNDS, PARTS, Part, Size, setting};
+use super::comparison::{APPENDIX_ROUNDS, PARTS, Part, ROUNDS, Size, setting};
 use super::options::Destination;
 use super::resume::without_option;
 use crate::cell::{Appendix, EngineName, Interrupt, Mode};
@@ -25,16 +25,13 @@ use crate::terminal::{Terminal, print_result};
 const WORK: &str = "run-figures";
 /// The experiments that follow the comparison of the ring with plain files.
 const FURTHER_EXPERIMENTS: [&str; 3] = ["growth", "costs", "restart"];
-/// The rounds of the further experiments whose results are in the main tables. Three brokers get as
-/// many, because one stall decides the p99 of a turn.
-const FURTHER_ROUNDS: u32 = 5;
 /// The further experiments that count their rounds by the parameter `turns`, and their usual
-/// numbers of rounds.
+/// numbers of rounds. One stall decides the p99 of a turn of three brokers, so they get all.
 const FURTHER_TURNS: [(&str, u32); 3] =
-    [("growth", APPENDIX_ROUNDS), ("cluster", FURTHER_ROUNDS), ("embedded", FURTHER_ROUNDS)];
+    [("growth", APPENDIX_ROUNDS), ("cluster", ROUNDS), ("embedded", ROUNDS)];
 const STARTUP_ONLY: &str = "restart.part=startup";
 /// These sizes let the whole run end within two hours on two cores.
-const SETTINGS_UNLESS_QUICK: [&str; 10] = [
+const SETTINGS_UNLESS_QUICK: [&str; 9] = [
     "restart.startup_partitions=100",
     "restart.startup_bytes=500000000",
     "roll-by-size.cost_rolls=100",
@@ -43,7 +40,6 @@ const SETTINGS_UNLESS_QUICK: [&str; 10] = [
     "one-host.turn_ms=2000",
     "one-host.turn_bytes_max=800000000",
     "one-host.kafka_warm_up_ms=15000",
-    "reads.kafka_warm_up_ms=10000",
     "catch-up.kafka_warm_up_ms=15000",
     "growth.kafka_warm_up_ms=15000",
 ];
@@ -250,12 +246,11 @@ fn narrow_further(mut choice: Choice, size: Size) -> Choice {
     match name {
         // The main tables have the start-up times and the idle memory of these two.
         "restart" | "costs" => {
-            choice.rounds = choice.rounds.min(size.rounds.unwrap_or(FURTHER_ROUNDS));
             choice.appendix = Appendix::Rounds(APPENDIX_ROUNDS);
             // Only a part of them runs, so their own estimates would be too high.
             choice.seconds = (!size.quick).then_some(20);
         }
-        "loads" => choice.rounds = choice.rounds.min(size.rounds.unwrap_or(FURTHER_ROUNDS)),
+        "loads" => {}
         _ => choice.rounds = 1,
     }
     choice

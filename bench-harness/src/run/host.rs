@@ -29,7 +29,7 @@ pub struct Options {
     /// A directory on the disk under test, with 4 GB free. Its files are not touched.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Also measure Apache Kafka, which takes about an hour in all. It needs Java, and Maven to
+    /// Also measure Apache Kafka, which takes about 50 minutes in all. It needs Java, and Maven to
     /// fetch Kafka into ~/.cache/uringlog.
     #[arg(long)]
     kafka: bool,

@@ -51,7 +51,8 @@ fn copy_and_stop(aged: &Aged, limits: Limits, leading: &Launch, following: &Laun
 
     let follower = following.start();
     let leader_step = Step::begin("the leader", &leader);
-    let follower_step = Step::begin("the follower", &follower).filling_write_cache(limits);
+    let follower_step =
+        Step::begin("the follower", &follower).filling(server::WRITE_CACHE_BYTES, limits);
     reassign(aged, &leader);
     for partition in aged.partitions() {
         let path = first_log(following, partition);

@@ -75,7 +75,7 @@ fn a_replay_of_more_partitions_than_open_files() {
     for engine in ENGINES {
         let launch = Limits::Scarce.apply(Launch::new(engine));
         aged.create_topic(&launch);
-        reads::replay_beside_a_producer(&aged, &launch);
+        reads::replay_beside_a_producer(&aged, &launch, Limits::Scarce);
     }
 }
 
@@ -96,7 +96,7 @@ fn operate(shape: Shape) {
             let launch = limits.apply(Launch::new(engine));
             aged.create_topic(&launch);
             starts::start_stop_and_kill(&aged, &launch);
-            reads::replay_beside_a_producer(&aged, &launch);
+            reads::replay_beside_a_producer(&aged, &launch, limits);
             reads::look_up_times(&aged, &launch);
             monitoring::look_at_everything(&aged, &launch);
             background::scrub(&aged, &launch);

@@ -15,7 +15,7 @@ use uringlog::format::batch::{BatchHeader, check_crc};
 use uringlog::units::usize_of;
 
 use super::directory::{Aged, TOPIC};
-use super::server::{self, Step};
+use super::server::{self, Limits, Step};
 use crate::api::groups::coordinated;
 use crate::support::batch;
 use crate::support::client::{Client, FETCH, text};
@@ -47,12 +47,12 @@ pub const CONFIRMATION_BYTES_MAX: u64 = 64 << 10;
 type Unread = BTreeMap<i32, Range<u64>>;
 
 /// Six consumers read a part of every partition, and commit their offsets for one group.
-pub fn replay_beside_a_producer(aged: &Aged, launch: &Launch) {
+pub fn replay_beside_a_producer(aged: &Aged, launch: &Launch, limits: Limits) {
     let broker = server::start(aged, launch);
     let mut producer = broker.connect();
     coordinated(&mut producer);
 
-    let step = Step::begin("a replay", &broker);
+    let step = Step::begin("a replay", &broker).filling(server::READ_BUFFERS_BYTES, limits);
     let served_bytes: u64 = std::thread::scope(|scope| {
         let consumers = Vec::from_iter((0..CONSUMERS).map(|consumer| {
             let client = broker.connect();

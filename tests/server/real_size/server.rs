@@ -13,7 +13,10 @@ use crate::support::wait;
 const MEMORY_BYTES_MAX: u64 = 128 << 20;
 
 /// The default size of the write cache without a budget.
-const WRITE_CACHE_BYTES: u64 = 256 << 20;
+pub const WRITE_CACHE_BYTES: u64 = 256 << 20;
+
+/// The read buffers of both shards without a budget.
+pub const READ_BUFFERS_BYTES: u64 = 2 * (64 << 20);
 
 /// The bytes that a step may read besides those that its job needs: metadata, `/proc` and requests.
 const OTHER_BYTES_MAX: u64 = 4 << 20;
@@ -118,12 +121,10 @@ impl Step {
         Step { bytes_read, cpu_ticks: broker.cpu_ticks(), ..Step::before_start(name) }
     }
 
-    /// Allows the memory of a full write cache, unless a budget has to cover that too.
-    pub fn filling_write_cache(self, limits: Limits) -> Step {
+    /// Allows the memory of a full cache or pool, unless a budget has to cover that too.
+    pub fn filling(self, bytes: u64, limits: Limits) -> Step {
         match limits {
-            Limits::Default => {
-                Step { memory_bytes_max: MEMORY_BYTES_MAX + WRITE_CACHE_BYTES, ..self }
-            }
+            Limits::Default => Step { memory_bytes_max: MEMORY_BYTES_MAX + bytes, ..self },
             Limits::Scarce => self,
         }
     }

@@ -209,7 +209,7 @@ def a_pause_of_retention_is_named_with_the_settings_that_end_it(outer):
         assert not deletes_old_records(cluster, node)
 
         values = {"log.retention.ms": 604_800_000, "log.cleanup.policy": "delete"}
-        changes = [f"{name}={values.get(name, 0)}" for name in re.findall(r"log\.[.\w]*\w", pause)]
+        changes = [f"{name}={values.get(name, 0)}" for name in re.findall(r"(\S+)=VALUE", pause)]
         cluster.command("config", "set", "brokers", *changes, "-b", node.address)
         assert deletes_old_records(cluster, node)
         assert "Put offsets.retention.minutes into" in pause

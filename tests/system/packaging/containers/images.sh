@@ -25,11 +25,17 @@ await() {
   done
 }
 
+# Copies the files that standard input names into a root file system. The loader needs its cache to find
+# libraries outside the standard folders, such as those of a compiler under /opt.
+copy_libraries() {
+  local file
+  for file in /etc/ld.so.cache $(cat); do install -D "$file" "$1$file"; done
+}
+
 # A release is static. For another build the bases get its libraries.
 build_images() {
-  local library applet
-  mkdir -p base/etc
-  for library in $(ldd "$binary" 2>/dev/null | grep -o '/[^ ]*'); do install -D "$library" "base$library"; done
+  local applet
+  copy_libraries base < <(ldd "$binary" 2>/dev/null | grep -o '/[^ ]*')
   tar -C base -c . | podman import --quiet - localhost/libraries >/dev/null
   install -D /bin/bash-static base/bin/bash
   install /bin/busybox base/bin
@@ -52,9 +58,7 @@ build_from_source() {
   local sysroot
   sysroot=$(cd "$top" && rustc --print sysroot)
   cp -r base builder
-  for library in $(ldd "$sysroot"/bin/{cargo,rustc} | grep -o ' /[^ ]*\|\s/lib[^ ]*' | grep -v "^ $sysroot"); do
-    install -D "$library" "builder$library"
-  done
+  ldd "$sysroot"/bin/{cargo,rustc} | grep -o ' /[^ ]*\|\s/lib[^ ]*' | grep -v "^ $sysroot" | copy_libraries builder
   install -D "$binary" builder/built/uringlog
   install -D /dev/stdin builder/usr/bin/cargo <<'SCRIPT'
 #!/bin/sh

@@ -55,7 +55,6 @@ def isolate():
 
 def build_uringlog(binary):
     """Builds the real Containerfile, on a base with the libraries that a release does not need."""
-    Path("libraries/etc").mkdir(parents=True)
     copy_libraries("libraries", binary)
     import_tree("libraries", "localhost/libraries")
     Path("archive/volume/uringlog").mkdir(parents=True)
@@ -104,8 +103,9 @@ def remove_all():
 
 
 def copy_libraries(root, *programs):
-    for library in re.findall(r"(/\S+) \(0x", attempt("ldd", *programs).stdout):
-        run("install", "-D", library, root + library)
+    """The loader needs its cache to find those outside the standard folders, such as a compiler's under /opt."""
+    for file in ("/etc/ld.so.cache", *re.findall(r"(/\S+) \(0x", attempt("ldd", *programs).stdout)):
+        run("install", "-D", file, root + file)
 
 
 def import_tree(root, name, *changes):

@@ -18,6 +18,8 @@
 
 mod file;
 mod space;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -85,6 +87,8 @@ pub struct Reserve {
     free_bytes: AtomicU64,
     /// Whether a write has found no space since the last [`Reserve::look`].
     has_run_out: AtomicBool,
+    /// The number of pieces that loans have ever freed.
+    pieces_freed: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +114,8 @@ pub struct Loan {
     need: Need,
     purpose: &'static str,
     has_piece: bool,
+    /// `Reserve::pieces_freed` before the operation's latest attempt.
+    pieces_seen: u64,
 }
 
 impl Reserve {
@@ -130,6 +136,7 @@ impl Reserve {
             is_disk_nearly_full: AtomicBool::new(false),
             free_bytes: AtomicU64::new(DiskSpace::of(root).free_bytes),
             has_run_out: AtomicBool::new(false),
+            pieces_freed: AtomicU64::new(0),
         })
     }
 
@@ -211,7 +218,8 @@ impl Reserve {
     /// Begins a loan, which frees no space before [`Loan::extend`]. `purpose` completes the log
     /// message "... makes room for".
     pub fn loan(self: &Arc<Self>, need: Need, purpose: &'static str) -> Loan {
-        Loan { reserve: self.clone(), need, purpose, has_piece: false }
+        let pieces_seen = self.pieces_freed.load(Ordering::Relaxed);
+        Loan { reserve: self.clone(), need, purpose, has_piece: false, pieces_seen }
     }
 
     /// Takes back the space that was given up, as far as there is room. Returns `false` if some of
@@ -400,13 +408,18 @@ impl State {
 }
 
 impl Loan {
-    /// Frees one more piece of the reserve. Returns `false` if the loan's [`Need`] may have no
-    /// more, if free blocks would not help, or if the file cannot be shortened.
+    /// Makes room for another attempt. It frees one more piece of the reserve, or else shares those
+    /// that other loans have freed since the last attempt began. Returns `false` if the loan's
+    /// [`Need`] may have no more, if free blocks would not help, or if the file cannot be
+    /// shortened.
     pub fn extend(&mut self) -> bool {
         let reserve = self.reserve.clone();
         let mut state = reserve.state();
         let piece_bytes = reserve.available(&state, self.need).min(PIECE_BYTES);
-        if piece_bytes == 0 || lacks_only_inodes(&reserve.root) {
+        if piece_bytes == 0 {
+            return self.share(&mut state);
+        }
+        if lacks_only_inodes(&reserve.root) {
             return false;
         }
         if state.given_up == 0 {
@@ -422,6 +435,21 @@ impl Loan {
             logger::warn!("cannot use {RESERVE}: {error}");
             return false;
         }
+        self.pieces_seen = reserve.pieces_freed.fetch_add(1, Ordering::Relaxed) + 1;
+        true
+    }
+
+    /// Operations that fail together each ask for a piece, and there may be more of them than
+    /// pieces. The last ones then get none, although the others have just made room for all.
+    fn share(&mut self, state: &mut State) -> bool {
+        let pieces_freed = self.reserve.pieces_freed.load(Ordering::Relaxed);
+        let is_for_this_need = self.reserve.kept_length(state, self.need) <= state.file_length();
+        if self.pieces_seen == pieces_freed || !is_for_this_need {
+            return false;
+        }
+        self.pieces_seen = pieces_freed;
+        self.begin(state);
+        self.reserve.publish(state);
         true
     }
 

@@ -38,6 +38,11 @@ pub(crate) fn nofile() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
+/// Whether the process may write files only up to some size (`RLIMIT_FSIZE`, soft).
+pub(super) fn is_file_size_limited() -> bool {
+    getrlimit(Resource::Fsize).current.is_some()
+}
+
 impl Limits {
     /// Returns the number of descriptors that files may take. A quarter of the limit is reserved
     /// for sockets and pipes. If the limit is low, up to half of it is reserved.

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 
 use crate::disk::{Step, errors};
 use crate::ring::error::{RingError, remedy};
+use crate::ring::limits::is_file_size_limited;
 use crate::ring::setup::errno_of;
 
 /// Says for each operation whether its failure cancels the entries that are linked after it.
@@ -75,6 +76,9 @@ impl Links {
             // cancel nothing.
             Step::Rename { .. } => !self.rename || errors::deletes_side_file(step),
             Step::Close { .. } => !self.close,
+            // The kernel may take a write that this limit has cut short for a whole one, and run
+            // the rest of the chain. `prlimit` can set the limit at any time.
+            Step::Write { .. } | Step::WriteDirect { .. } if is_file_size_limited() => true,
             Step::Write { .. } | Step::Read { .. } => !self.short,
             Step::WriteDirect { .. } => !(self.open && self.short),
             // A short count may end inside a block, and must be evaluated before anything follows.

@@ -22,6 +22,8 @@
 //!   the next step on a harmless error, and a hard link would run it after a real one.
 //! - After a short read or write. The kernel cancels the rest of the chain, and the next chain
 //!   resumes the step. Resuming also reveals the errno, which a short count hides.
+//! - After every write while `RLIMIT_FSIZE` is set, because a write that it cuts short may cancel
+//!   nothing.
 //! - After a read or write that one entry cannot carry: more than `WRITE_PARTS_MAX` buffers, or
 //!   more than 1 GiB.
 //! - After a journal write (`Step::WriteDurable`).

@@ -4,6 +4,7 @@ mod cache_budget;
 mod clock_jumps;
 mod cold_reads;
 mod few_threads;
+mod file_size;
 pub mod freeing;
 mod full_disk;
 mod idle;
